@@ -1,38 +1,44 @@
 //! Keeps a node's models in line with the registry.
 //!
 //! ```text
-//!   view ──┬─► prefetch: registered versions and LoRAs ─► ModelStore ─┐
-//!          └─► loader:   the target version ─► Engine, probes ────────┴─► report ─► Proposer
+//!   part ──┬─► prefetch: registered versions and LoRAs ─► ModelStore ─┐
+//!          └─► loader:   the target version ─► Engine, probes ────────┴─► report ─► Link
 //! ```
 //!
-//! No message tells a node what to load: like its leases, that is in the view.
+//! No message tells a node what to load: like its leases, that is in its part of the state.
+//! Members also store files for others, which only the whole state tells them.
 
+mod ephemeral;
 mod first;
 mod loader;
+mod member;
 mod prefetch;
 mod probes;
 
+pub use ephemeral::EphemeralModelLoops;
 pub use first::is_first_model_pending;
 
 use crate::proposer::Proposer;
+use crate::worker::{Link, MemberLink};
 use atelier_artifacts::Artifacts;
 use atelier_engine::port::{Engine, EngineState, ImageDefaults};
 use atelier_ports::model_store::{ModelStore, ModelStoreError};
 use atelier_ports::{Clock, Log};
 use atelier_state::fleet::{FleetChange, ModelDefaults};
+use atelier_state::part::Part;
 use atelier_state::registry::{Manifest, NodeModels, RegistryChange, StorageFault, VersionId};
-use atelier_state::{Command, NodeId, Reply, State, features, limits};
+use atelier_state::{Command, NodeId, Reply, features, limits};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Between two looks at the view. Polling keeps these loops off the path of every log entry.
+/// Between two looks at the part. Polling keeps these loops off the path of every log entry.
 const POLL: Duration = Duration::from_millis(200);
 /// Before something that failed is tried again.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// What the model loops work with.
+/// What a member's model loops work with.
 pub struct ModelLoops {
     /// This node.
     pub node: NodeId,
@@ -59,63 +65,81 @@ struct Findings {
     may_fetch: bool,
     /// Whether permanent nodes have the files of `own`. Only an ephemeral worker finds out.
     is_own_copied: bool,
+    /// The stored version that the engine was last asked to load.
+    loaded: Option<Manifest>,
+    /// Whether the loader is fetching or checking files, after which an unfit engine may start.
+    is_repairing: bool,
     /// `None` before the first check.
     stored: Option<BTreeSet<VersionId>>,
     load_fault: Option<StorageFault>,
     prefetch_fault: Option<StorageFault>,
 }
 
+/// What the loops work with, on any node.
+struct Parts {
+    node: NodeId,
+    link: Arc<dyn Link>,
+    engine: Option<Arc<dyn Engine>>,
+    store: Arc<dyn ModelStore>,
+    clock: Arc<dyn Clock>,
+}
+
 /// The loops' shared parts.
 struct Shared {
-    parts: ModelLoops,
+    parts: Parts,
     findings: Mutex<Findings>,
 }
 
 impl ModelLoops {
     /// Runs until `shutdown`.
     pub async fn run(self, shutdown: CancellationToken) {
-        let engine = self.engine.clone();
-        let shared = Shared { parts: self, findings: Mutex::default() };
+        let ModelLoops { node, log, proposer, engine, store, artifacts, clock } = self;
+        let link = MemberLink::new(node, &*log, proposer, artifacts.clone());
+        let shared = Shared::new(Parts { node, link, engine: engine.clone(), store, clock });
+        let member = member::Member { shared: &shared, log: &*log, artifacts: &artifacts };
         let generate = async {
             match engine {
-                Some(engine) => tokio::join!(loader::run(&shared, engine), prefetch::run(&shared)),
-                None => (prefetch::run_without_engine(&shared).await, ()),
+                Some(engine) => tokio::join!(loader::run(&shared, engine), member.prefetch()),
+                None => (member.prefetch_without_engine().await, ()),
             }
         };
         tokio::select! {
             biased;
             () = shutdown.cancelled() => {}
             _ = generate => {}
-            () = prefetch::collect(&shared) => {}
+            () = member.collect() => {}
             () = shared.report() => {}
-            () = shared.copy_own_model() => {}
         }
     }
 }
 
 impl Shared {
+    fn new(parts: Parts) -> Shared {
+        Shared { parts, findings: Mutex::default() }
+    }
+
     fn findings(&self) -> MutexGuard<'_, Findings> {
         self.findings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn state(&self) -> State {
-        self.parts.log.view().borrow().state.clone()
+    fn part(&self) -> Arc<Part> {
+        self.parts.link.part(&[])
     }
 
-    /// Returns the state if it has a registry and is recent enough to act on.
-    fn current_state(&self) -> Option<State> {
-        let is_current = self.parts.log.status().borrow().follows_closely();
-        Some(self.state()).filter(|it| is_current && it.features() >= features::MODEL_REGISTRY)
+    /// Returns the part if it has a registry and is recent enough to act on.
+    fn current_part(&self) -> Option<Arc<Part>> {
+        let is_current = self.parts.link.is_current();
+        Some(self.part()).filter(|it| is_current && it.features >= features::MODEL_REGISTRY)
     }
 
     /// Runs `work` for as long as `is_wanted` holds.
     async fn run_while<T>(
         &self,
-        is_wanted: impl Fn(&State) -> bool,
+        is_wanted: impl Fn() -> bool,
         work: impl Future<Output = T>,
     ) -> Option<T> {
         let unwanted = async {
-            while is_wanted(&self.state()) {
+            while is_wanted() {
                 self.parts.clock.sleep(POLL).await;
             }
         };
@@ -126,16 +150,15 @@ impl Shared {
         }
     }
 
-    /// Proposes a change and waits until the view shows it. A failure is retried by the caller's loop.
+    /// Proposes a change and waits until the part shows it. A failure is retried by the caller's loop.
     async fn propose(&self, change: RegistryChange) {
         self.propose_command(Command::registry(change, self.parts.clock.wall_ms())).await;
     }
 
     async fn propose_command(&self, command: Command) {
-        match self.parts.proposer.propose(command).await {
+        match self.parts.link.propose(command).await {
             Ok((index, reply)) => {
-                // The log is gone only at shutdown.
-                let _ = self.parts.log.view().wait_for(|view| view.applied >= index).await;
+                self.parts.link.applied(index).await;
                 let Reply::Refused(refusal) = reply else { return };
                 tracing::debug!(%refusal, "a change of the model registry was refused");
             }
@@ -147,21 +170,19 @@ impl Shared {
     async fn report(&self) {
         let node = self.parts.node;
         loop {
-            if let Some(state) = self.current_state().filter(|state| state.node(node).is_some()) {
-                let known = state.registry().nodes.get(&node).cloned();
+            if let Some(part) = self.current_part().filter(|part| part.node.is_some()) {
+                let known = part.registry.nodes.get(&node).cloned();
                 let mut models = self.models(known.as_ref());
-                // A reported model can become active, so it must not exist on this worker alone.
-                if state.is_ephemeral(node) && !self.findings().is_own_copied {
-                    let is_unknown =
-                        |own: &mut Manifest| state.registry().version(own.id()).is_none();
-                    models.iter_mut().for_each(|models| drop(models.own.take_if(is_unknown)));
+                if let Some(models) = models.as_mut().filter(|_| part.is_ephemeral) {
+                    let is_copied = self.findings().is_own_copied;
+                    models.own.take_if(|own| !ephemeral::may_report(&part, own, is_copied));
                 }
-                drop(state);
+                drop(part);
                 if models != known {
                     self.propose(RegistryChange::Report(node, models)).await;
                 }
                 // The report may just have registered the version, and its first job needs these.
-                let defaults = self.unreported_defaults(&self.state());
+                let defaults = self.unreported_defaults(&self.part());
                 if let Some(change) = defaults {
                     self.propose_command(Command::ChangeFleet(change)).await;
                 }
@@ -172,42 +193,15 @@ impl Shared {
 
     /// Returns the defaults of the loaded version if the state lacks them. Nodes need them to accept
     /// jobs while no worker runs.
-    fn unreported_defaults(&self, state: &State) -> Option<FleetChange> {
+    fn unreported_defaults(&self, part: &Part) -> Option<FleetChange> {
         let EngineState::Ready(info) = self.parts.engine.as_ref()?.ready().borrow().clone() else {
             return None;
         };
         let ImageDefaults { width, height, steps, guided } = info.images?;
-        let label = state.registry().version(info.files.manifest.as_ref()?.id())?.manifest.label();
-        let is_missing =
-            state.features() >= features::FLEET && !state.fleet().defaults.contains_key(&**label);
+        let label = part.registry.version(info.files.manifest.as_ref()?.id())?.manifest.label();
+        let is_missing = part.features >= features::FLEET && !part.defaults.contains(label);
         let defaults = ModelDefaults::new(width, height, steps, guided);
         is_missing.then(|| FleetChange::SetDefaults(label.to_string(), defaults))
-    }
-
-    /// Copies an ephemeral worker's configured model to permanent nodes if it may become active.
-    /// Never returns.
-    async fn copy_own_model(&self) {
-        loop {
-            let (state, own) = (self.state(), self.findings().own.clone());
-            let own = own.filter(|own| {
-                let registry = state.registry();
-                let is_new = registry.active.is_none() && registry.version(own.id()).is_none();
-                state.is_ephemeral(self.parts.node) && is_new
-            });
-            drop(state);
-            if let Some(own) = own {
-                match self.parts.store.copy_to_permanent_nodes(own.blobs()).await {
-                    Ok(()) => break,
-                    Err(error) => {
-                        tracing::info!(%error, "copying the model to the permanent nodes")
-                    }
-                }
-                self.parts.clock.sleep(RETRY).await;
-            }
-            self.parts.clock.sleep(POLL).await;
-        }
-        self.findings().is_own_copied = true;
-        std::future::pending().await
     }
 
     /// Returns what to report. What this process does not know yet stays as the last one reported it.

@@ -560,8 +560,8 @@ fn read_beat(request: BeatRequest) -> Result<Beat, Status> {
     Ok(Beat { node: NodeId(node), incarnation, running, features, wall_ms, vitals })
 }
 
-/// What is not known is not sent.
-pub(crate) fn vitals_to_wire(vitals: Vitals) -> Option<WireVitals> {
+/// Encodes an engine's resource usage. What is not known is not sent.
+pub fn vitals_to_wire(vitals: Vitals) -> Option<WireVitals> {
     let Vitals { memory, memory_total, celsius } = vitals;
     let told = WireVitals { memory_bytes: memory, memory_total_bytes: memory_total, celsius };
     (vitals != Vitals::default()).then_some(told)

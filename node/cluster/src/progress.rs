@@ -229,7 +229,8 @@ impl Following {
     }
 }
 
-pub(crate) fn step_to_wire(step: EngineStep) -> ProgressReply {
+/// Encodes a step.
+pub fn step_to_wire(step: EngineStep) -> ProgressReply {
     let EngineStep { stage, image, step, steps, spent, preview } = step;
     let StageTimes { encode_us, denoise_us, decode_us } = spent;
     let preview = Preview::into_bytes(preview);

@@ -1,16 +1,17 @@
 //! The worker: registers the node, runs the jobs that are leased to it and sends heartbeats.
 //!
 //! ```text
-//!   view ─────────┐              ┌─► Duties (pure): start, stop
-//!   engine state ─┼─► one loop ──┼─► registration ─► Proposer
-//!   attempts end ─┤              └─► attempts: Engine ─► Artifacts ─► Complete or Fail ─► Proposer
+//!   part ─────────┐              ┌─► Duties (pure): start, stop
+//!   engine state ─┼─► one loop ──┼─► registration ─► Link
+//!   attempts end ─┤              └─► attempts: Engine ─► images ─► Complete or Fail ─► Link
 //!   shutdown ─────┘                       │
-//!                        beater ◄── what runs ──► Peer.Beat, or the own table when leading
+//!                    heartbeats ◄── what runs
 //! ```
 //!
 //! Owns this node's process as the cluster knows it: its incarnation, slots and attempts. It must
 //! not know how pictures are drawn, nor who schedules. No message tells it what to do: its leases
-//! are in the view. Each lease is started once, by its token. A peer without an engine registers
+//! are in its part of the state, which it reads through a [`Link`], on a member and on an ephemeral
+//! worker alike. Each lease is started once, by its token. A peer without an engine registers
 //! with no slots, so that it is known and heard.
 //!
 //! On shutdown it takes its slots out of the roster, and hands its jobs over with their checkpoints.
@@ -22,11 +23,15 @@ mod checkpointer;
 mod health;
 mod heartbeat;
 mod job_error;
+mod link;
+mod member;
 mod meter;
 mod reconcile;
 mod registration;
 
 pub use health::AcceptTimes;
+pub use link::{LeaseKey, LeaseLink, Link, Progress, Signs};
+pub(crate) use member::MemberLink;
 pub use reconcile::{Assignment, Duties, Duty};
 pub use registration::BETWEEN_CLASSES;
 
@@ -40,18 +45,19 @@ use atelier_engine::port::{Engine, EngineState};
 use atelier_net::channel_pool::Lines;
 use atelier_ports::model_store::ModelStore;
 use atelier_ports::tasks;
-use atelier_ports::view::View;
 use atelier_ports::{Clock, Log};
 use atelier_state::command::{Command, Revoke};
 use atelier_state::job::JobId;
-use atelier_state::lease::{FencingToken, RevokeReason};
+use atelier_state::lease::RevokeReason;
 use atelier_state::limits;
 use atelier_state::mutants::{self, Mutant};
+use atelier_state::part::{Outcome, Part};
 use atelier_state::roster::NodeId;
 use attempt::{AttemptParts, Orders};
 use futures_util::future::{join, join_all};
+use futures_util::stream::{BoxStream, StreamExt};
 use health::Health;
-use heartbeat::Signs;
+use member::MemberLeases;
 use registration::{Registered, Registration};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,6 +95,36 @@ pub struct SupervisorParts {
     /// Hears when this node takes the lead over: who had it before, and for how long nobody did; must
     /// return at once.
     pub taken_over: Arc<dyn Fn(NodeId, Duration) + Send + Sync>,
+}
+
+/// What the supervisor works with, wherever the state is.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct LinkedParts {
+    /// Reads the state and proposes.
+    pub link: Arc<dyn Link>,
+    /// Carries heartbeats, progress, inputs and checkpoints.
+    pub leases: Arc<dyn LeaseLink>,
+    /// `None` on a node that does not generate.
+    pub engine: Option<Arc<dyn Engine>>,
+    /// For waits and stamps.
+    pub clock: Arc<dyn Clock>,
+    /// As [`SupervisorParts::tracer`].
+    pub tracer: Tracer,
+    /// As [`SupervisorParts::census`].
+    pub census: Arc<dyn Fn(&Assignment) + Send + Sync>,
+}
+
+impl LinkedParts {
+    /// Creates parts that neither trace nor count attempts.
+    pub fn new(
+        link: Arc<impl Link + LeaseLink>,
+        engine: Option<Arc<dyn Engine>>,
+        clock: Arc<dyn Clock>,
+    ) -> LinkedParts {
+        let (tracer, census) = (Tracer::default(), Arc::new(|_: &Assignment| {}));
+        LinkedParts { link: link.clone(), leases: link, engine, clock, tracer, census }
+    }
 }
 
 /// Who this worker is.
@@ -137,14 +173,12 @@ impl SupervisorSettings {
 /// How long a worker without leases says farewell.
 const FAREWELL_MAX: Duration = Duration::from_millis(500);
 
-/// A lease by its job and its token.
-pub(crate) type LeaseKey = (JobId, FencingToken);
-
 /// The worker's loop.
 pub struct Supervisor {
-    parts: SupervisorParts,
+    parts: LinkedParts,
     settings: SupervisorSettings,
-    view: watch::Receiver<View>,
+    // The mutex is never locked. It makes the supervisor `Sync`, which a boxed stream is not.
+    changes: tokio::sync::Mutex<BoxStream<'static, ()>>,
     engine_state: watch::Receiver<EngineState>,
     // There is no engine, or it will not say anything more.
     engine_is_mute: bool,
@@ -166,7 +200,7 @@ struct Running {
 }
 
 enum Event {
-    View,
+    Part,
     Engine,
     AttemptEnded(Id),
     Registered(Registered),
@@ -175,13 +209,25 @@ enum Event {
 }
 
 impl Supervisor {
-    /// Makes the loop; `run` it.
+    /// Makes the loop of a member; `run` it.
     ///
     /// # Panics
     /// When the slots are more than a node may have.
     pub fn new(parts: SupervisorParts, settings: SupervisorSettings) -> Supervisor {
+        let SupervisorParts { log, proposer, engine, artifacts, clock, tracer, census, .. } =
+            parts.clone();
+        let link = MemberLink::new(settings.node, &*log, proposer, artifacts);
+        let leases = Arc::new(MemberLeases { parts, settings: settings.clone() });
+        Supervisor::linked(LinkedParts { link, leases, engine, clock, tracer, census }, settings)
+    }
+
+    /// Makes the loop over any link; `run` it.
+    ///
+    /// # Panics
+    /// When the slots are more than a node may have.
+    pub fn linked(parts: LinkedParts, settings: SupervisorSettings) -> Supervisor {
         assert!(settings.slots <= limits::SLOTS_MAX);
-        let view = parts.log.view();
+        let changes = tokio::sync::Mutex::new(parts.link.changes());
         let engine_state = match &parts.engine {
             Some(engine) => engine.ready(),
             None => watch::channel(EngineState::Unfit("this node has no engine".to_owned())).1,
@@ -196,7 +242,7 @@ impl Supervisor {
             health: Health::new(settings.node, parts.clone()),
             parts,
             settings,
-            view,
+            changes,
             engine_state,
             engine_is_mute: false,
             models: None,
@@ -224,12 +270,7 @@ impl Supervisor {
     /// Works until `shutdown`, then drains.
     pub async fn run(mut self, shutdown: CancellationToken) {
         let beats_end = CancellationToken::new();
-        let beats = heartbeat::run(
-            self.parts.clone(),
-            self.settings.clone(),
-            self.signs.subscribe(),
-            beats_end.clone(),
-        );
+        let beats = self.parts.leases.heartbeats(self.signs.subscribe(), beats_end.clone());
         let beater = tasks::spawn(beats);
         let health = self.health.clone().run(self.signs.subscribe());
         tokio::select! {
@@ -250,13 +291,15 @@ impl Supervisor {
             loop {
                 match self.next_event(shutdown).await {
                     Event::Shutdown => return,
-                    Event::View if mutants::is(Mutant::LostWakeup) => {}
-                    Event::View | Event::Engine | Event::Tick => break,
+                    Event::Part if mutants::is(Mutant::LostWakeup) => {}
+                    // The tick would hide that bug.
+                    Event::Tick if mutants::is(Mutant::LostWakeup) && self.has_leases() => {}
+                    Event::Part | Event::Engine | Event::Tick => break,
                     Event::Registered(registered) => {
                         self.registration.take(registered);
                         break;
                     }
-                    // Duties come from the view, and that has not changed.
+                    // Duties come from the part, and that has not changed.
                     Event::AttemptEnded(task) => self.end_attempts(task),
                 }
             }
@@ -273,9 +316,9 @@ impl Supervisor {
             Some(registered) = self.registering.join_next() => {
                 Event::Registered(registered.unwrap_or(Registered::Failed))
             }
-            changed = self.view.changed() => match changed {
-                Ok(()) => Event::View,
-                Err(_) => Event::Shutdown,
+            changed = self.changes.get_mut().next() => match changed {
+                Some(()) => Event::Part,
+                None => Event::Shutdown,
             },
             changed = self.engine_state.changed(), if !self.engine_is_mute => {
                 self.engine_is_mute = changed.is_err();
@@ -286,39 +329,36 @@ impl Supervisor {
         }
     }
 
-    /// Brings registration and attempts in line with the view and the engine.
+    /// Brings registration and attempts in line with the part and the engine.
     fn attend(&mut self) {
-        let view = self.view.borrow_and_update().clone();
+        let running: Vec<JobId> = self.running.keys().map(|(job, _)| *job).collect();
+        let part = self.parts.link.part(&running);
         // Before they are looked at: a later change wakes the loop again.
         self.engine_state.mark_unchanged();
         let engines = self.parts.engine.as_ref().map_or_else(Vec::new, |engine| engine.engines());
         if self.registering.is_empty()
-            && self.is_member()
-            && let Some(register) = self.registration.wanted(&view, &engines)
+            && self.parts.link.is_member()
+            && let Some(register) = self.registration.wanted(&part, &engines)
         {
-            let (proposer, clock) = (self.parts.proposer.clone(), self.parts.clock.clone());
-            let registering = registration::register(proposer, clock, register);
+            let (link, clock) = (self.parts.link.clone(), self.parts.clock.clone());
+            let registering = registration::register(link, clock, register);
             self.registering.spawn(tasks::joined(registering));
         }
         let incarnation = self.registration.incarnation();
-        for duty in self.duties.decide(&view.state, incarnation) {
+        for duty in self.duties.decide_from(&part, incarnation) {
             match duty {
-                Duty::Start(assignment) => self.start(assignment),
-                Duty::Stop { job, token } => self.stop((job, token)),
+                Duty::Start(assignment) => self.start(assignment, &part),
+                Duty::Stop { job, token } => self.stop((job, token), &part),
             }
         }
         self.tell_signs();
     }
 
-    /// A node that was removed must not put itself back into the roster.
-    fn is_member(&self) -> bool {
-        let status = self.parts.log.status();
-        let status = status.borrow();
-        let node = &self.settings.node;
-        status.voters.contains(node) || status.learners.contains(node)
+    fn has_leases(&self) -> bool {
+        !self.parts.link.part(&[]).leases.is_empty()
     }
 
-    fn start(&mut self, assignment: Assignment) {
+    fn start(&mut self, assignment: Assignment, part: &Part) {
         let key = (assignment.job, assignment.token);
         let Some(engine) = self.parts.engine.clone() else {
             // Nobody gives a lease to a node without slots. The reaper takes it back all the same.
@@ -330,16 +370,13 @@ impl Supervisor {
         (self.parts.census)(&assignment);
         let parts = AttemptParts {
             engine,
-            proposer: self.parts.proposer.clone(),
-            artifacts: self.parts.artifacts.clone(),
-            checkpoints: self.parts.checkpoints.clone(),
-            board: self.parts.board.clone(),
+            link: self.parts.link.clone(),
+            leases: self.parts.leases.clone(),
             clock: self.parts.clock.clone(),
             tracer: self.parts.tracer.clone(),
             health: self.health.clone(),
             models: self.models.clone(),
-            model: self.view.borrow().state.job(job).and_then(|job| job.model.clone()),
-            view: self.view.clone(),
+            model: part.lease(job).and_then(|lease| lease.model.clone()),
             work: self.works,
             checkpoint_steps: self.settings.checkpoint_steps,
         };
@@ -350,12 +387,12 @@ impl Supervisor {
         self.running.insert(key, Running { task, orders });
     }
 
-    fn stop(&mut self, key: LeaseKey) {
+    fn stop(&mut self, key: LeaseKey, part: &Part) {
         let (job, token) = key;
         tracing::info!(node = %self.settings.node, %job, %token, "lease has ended, attempt stops");
-        let view = self.view.borrow().state.clone();
         if let Some(running) = self.running.get(&key) {
-            if !view.job(job).is_some_and(|job| job.phase.is_terminal()) {
+            let outcome = part.outcomes.get(&job);
+            if matches!(outcome, None | Some(Outcome::Unknown | Outcome::Unfinished)) {
                 running.orders.taken_back.cancel();
             }
             running.orders.stop.cancel();
@@ -408,10 +445,9 @@ impl Supervisor {
     async fn drain(&mut self) {
         let node = self.settings.node;
         // Without leases nothing is lost when nobody hears the farewell, as where all leave at once.
-        let leases = self.view.borrow().state.leases_of(node).count();
-        let (grace, timeout) = match leases {
-            0 => (Duration::ZERO, FAREWELL_MAX.min(self.settings.drain)),
-            _ => (self.grace, self.settings.drain),
+        let (grace, timeout) = match self.has_leases() {
+            false => (Duration::ZERO, FAREWELL_MAX.min(self.settings.drain)),
+            true => (self.grace, self.settings.drain),
         };
         let late = self.parts.clock.sleep(grace + timeout);
         let late = join(self.hand_over_after(grace), late);
@@ -428,21 +464,19 @@ impl Supervisor {
         // One under way could put the slots back.
         while self.registering.join_next().await.is_some() {}
         let register = self.registration.farewell();
-        let (proposer, clock) = (self.parts.proposer.clone(), self.parts.clock.clone());
-        let farewell = registration::register(proposer, clock, register).await;
+        let (link, clock) = (self.parts.link.clone(), self.parts.clock.clone());
+        let farewell = registration::register(link, clock, register).await;
         if let Registered::At(_, index) = farewell {
-            // From here on no lease can be granted to this process; all that were are in the view.
-            let _ = self.view.wait_for(|view| view.applied >= index).await;
+            // From here on no lease can be granted to this process; all that were are in the part.
+            self.parts.link.applied(index).await;
         }
-        let view = self.view.borrow_and_update().clone();
+        let part = self.parts.link.part(&[]);
         let incarnation = self.registration.incarnation();
-        let own = view.state.leases_of(self.settings.node);
-        let own = own.filter(|(job, lease)| {
-            lease.incarnation == incarnation && !self.running.contains_key(&(*job, lease.token))
-        });
-        let revokes = own.map(|(job, lease)| {
+        let own = part.leases.iter().filter(|lease| lease.incarnation == incarnation);
+        let own = own.map(|lease| (lease.job, lease.token));
+        let revokes = own.filter(|key| !self.running.contains_key(key)).map(|(job, token)| {
             let reason = RevokeReason::Drained;
-            self.parts.proposer.propose(Command::Revoke(Revoke { job, token: lease.token, reason }))
+            self.parts.link.propose(Command::Revoke(Revoke { job, token, reason }))
         });
         for revoked in join_all(revokes).await {
             if let Err(error) = revoked {

@@ -6,11 +6,12 @@
 use super::{POLL, RETRY, Shared, probes, record_fault, shortened};
 use atelier_engine::port::{Engine, EngineError, EngineInfo, EngineState, StoredVersion};
 use atelier_ports::model_store::{LocalModel, ModelStoreError};
+use atelier_state::LogIndex;
+use atelier_state::part::Part;
 use atelier_state::registry::{
     Manifest, RegistryChange, Rollback, RollbackCause, Rollout, RolloutPhase, RolloutStep,
     VersionId,
 };
-use atelier_state::{LogIndex, State};
 use std::sync::Arc;
 
 struct Loader<'a> {
@@ -28,6 +29,7 @@ pub(super) async fn run(shared: &Shared, engine: Arc<dyn Engine>) {
     let mut loader = Loader { shared, engine, requested: None, is_verified: false, probed: None };
     loop {
         loader.step().await;
+        shared.findings().is_repairing = false;
         shared.parts.clock.sleep(POLL).await;
     }
 }
@@ -36,10 +38,10 @@ impl Loader<'_> {
     async fn step(&mut self) {
         let engine = self.engine_state();
         self.notice_configured_model(&engine).await;
-        let Some(state) = self.shared.current_state() else { return };
-        let target = self.target(&state, &engine);
-        let rollout = state.registry().rollout_in_progress().cloned();
-        drop(state);
+        let Some(part) = self.shared.current_part() else { return };
+        let target = self.target(&part, &engine);
+        let rollout = part.registry.rollout_in_progress().cloned();
+        drop(part);
         let id = target.as_ref().map(Manifest::id);
         self.shared.findings().load_fault.take_if(|fault| Some(fault.version) != id);
         let Some(target) = target else { return };
@@ -59,10 +61,7 @@ impl Loader<'_> {
             EngineState::Loading { .. } if self.may_be_loading(&target).await => {}
             _ => match self.switch(&target, rollout.as_ref()).await {
                 Ok(()) => self.shared.findings().load_fault = None,
-                Err(error) => {
-                    record_fault(&mut self.shared.findings().load_fault, target.id(), &error);
-                    self.shared.parts.clock.sleep(RETRY).await;
-                }
+                Err(error) => self.back_off(&target, &error).await,
             },
         }
     }
@@ -101,15 +100,15 @@ impl Loader<'_> {
     }
 
     /// Returns the version to run; `None` leaves the engine as it is.
-    fn target(&self, state: &State, engine: &EngineState) -> Option<Manifest> {
-        let registry = state.registry();
-        let Some(target) = state.target_version(self.shared.parts.node) else {
+    fn target(&self, part: &Part, engine: &EngineState) -> Option<Manifest> {
+        let registry = &part.registry;
+        let Some(target) = part.target_version() else {
             let has_nothing = !self.engine.has_configured_model() && self.requested.is_none();
             return registry.active_version().filter(|_| has_nothing).map(|it| it.manifest.clone());
         };
         // Until a version is pinned, a permanent node keeps its own model: the operator may be
         // replacing it.
-        let follows = registry.pinned || state.is_ephemeral(self.shared.parts.node);
+        let follows = registry.pinned || part.is_ephemeral;
         let needs_repair = matches!(engine, EngineState::Unfit(_))
             && self.shared.findings().own.as_ref() == Some(&target.manifest);
         (follows || !self.runs_configured_model() || needs_repair).then(|| target.manifest.clone())
@@ -123,7 +122,7 @@ impl Loader<'_> {
         if let Some(own) = &self.shared.findings().own {
             return own == target;
         }
-        let report = self.shared.state().registry().nodes.get(&self.shared.parts.node).cloned();
+        let report = self.shared.part().registry.nodes.get(&self.shared.parts.node).cloned();
         let was_own = report.is_some_and(|report| report.own.as_ref() == Some(target));
         was_own || !self.shared.parts.store.holds(target.blobs()).await
     }
@@ -134,23 +133,26 @@ impl Loader<'_> {
         target: &Manifest,
         rollout: Option<&Rollout>,
     ) -> Result<(), ModelStoreError> {
-        let (shared, node) = (self.shared, self.shared.parts.node);
-        let is_target = |state: &State| {
-            let version = state.target_version(node).or(state.registry().active_version());
+        let shared = self.shared;
+        let is_target = |part: &Part| {
+            let version = part.target_version().or(part.registry.active_version());
             version.is_some_and(|version| version.manifest == *target)
         };
-        let may_switch = |state: &State| is_target(state) && state.leased_count_of(node) == 0;
-        let fetched = shared.run_while(is_target, shared.parts.store.fetch(target.blobs())).await;
-        if fetched.transpose()?.is_none() || !may_switch(&shared.state()) {
+        let may_switch = |part: &Part| is_target(part) && part.leases.is_empty();
+        shared.findings().is_repairing = true;
+        let fetch = shared.parts.store.fetch(target.blobs());
+        let fetched = shared.run_while(|| is_target(&shared.part()), fetch).await;
+        if fetched.transpose()?.is_none() || !may_switch(&shared.part()) {
             return Ok(());
         }
         if let Some(rollout) = rollout.filter(|it| it.phase == RolloutPhase::Probing) {
             self.probe_stable_version(rollout).await;
         }
         let directory = shared.parts.store.directory(target.clone()).await?;
-        if may_switch(&shared.state()) {
+        if may_switch(&shared.part()) {
             tracing::info!(model = %target.label(), "loading a model version");
             (self.requested, self.is_verified) = (Some(target.id()), false);
+            shared.findings().loaded = Some(target.clone());
             self.engine.load(StoredVersion { manifest: target.clone(), directory }).await;
         }
         Ok(())
@@ -159,6 +161,7 @@ impl Loader<'_> {
     /// Repairs damaged files, or else blames the version.
     async fn handle_failure(&mut self, target: &Manifest, rollout: Option<&Rollout>, error: &str) {
         let store = &self.shared.parts.store;
+        self.shared.findings().is_repairing = true;
         let is_intact = match std::mem::replace(&mut self.is_verified, true) {
             false => store.verify(target.blobs()).await,
             true => store.holds(target.blobs()).await,
@@ -173,7 +176,12 @@ impl Loader<'_> {
 
     async fn reload(&mut self, target: &Manifest) {
         let Err(error) = self.switch(target, None).await else { return };
-        record_fault(&mut self.shared.findings().load_fault, target.id(), &error);
+        self.back_off(target, &error).await;
+    }
+
+    async fn back_off(&self, target: &Manifest, error: &ModelStoreError) {
+        self.shared.findings().is_repairing = false;
+        record_fault(&mut self.shared.findings().load_fault, target.id(), error);
         self.shared.parts.clock.sleep(RETRY).await;
     }
 
@@ -190,8 +198,8 @@ impl Loader<'_> {
     /// Generates the probe images and reports them. Only the candidate's failure ends the rollout.
     async fn probe(&self, rollout: &Rollout, info: &EngineInfo, version: VersionId) {
         let (shared, node) = (self.shared, self.shared.parts.node);
-        let is_probing = |state: &State| {
-            state.registry().rollout.as_ref().is_some_and(|now| {
+        let is_probing = || {
+            shared.part().registry.rollout.as_ref().is_some_and(|now| {
                 (now.number, now.phase, now.canary) == (rollout.number, rollout.phase, Some(node))
             })
         };

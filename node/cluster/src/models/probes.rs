@@ -51,7 +51,7 @@ pub(super) async fn run(
         let elapsed_ms = u64::try_from((clock.now() - begun).as_millis()).unwrap_or(u64::MAX);
         let data = image.ok_or_else(|| EngineError::Failed("no image".to_owned()))?.data;
         let bytes = data.len() as u64;
-        let kept = shared.parts.artifacts.keep(data).await;
+        let kept = shared.parts.link.store_image(None, data).await;
         let kept = kept.map_err(|error| EngineError::Failed(error.to_string()))?;
         let (digest, media_type) = (kept.digest, PROBE_MEDIA_TYPE.to_owned());
         images.push((ArtifactRef { digest, bytes, media_type, holders: kept.holders }, elapsed_ms));

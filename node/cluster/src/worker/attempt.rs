@@ -4,16 +4,14 @@
 //! Complete, a failure, Revoke, or nothing, when the lease has ended by itself. It must not decide
 //! whether its answer counts: the token does.
 
-use super::Assignment;
 use super::checkpointer::Checkpointer;
 use super::health::{Health, Stopwatch};
 use super::job_error;
 use super::meter::{self, Meter};
-use crate::progress::{ProgressBoard, ProgressWriter};
-use crate::proposer::{ProposeFailure, Proposer};
+use super::{Assignment, LeaseLink, Link, Progress};
+use crate::proposer::ProposeFailure;
 use crate::traces::{Attempt, Tracer};
-use atelier_artifacts::checkpoints::Checkpoints;
-use atelier_artifacts::{Artifacts, KeepError};
+use atelier_artifacts::KeepError;
 use atelier_engine::port::{
     ENGINE_EVENTS_MAX, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState, Inputs,
     Output, Work, WorkError,
@@ -21,15 +19,16 @@ use atelier_engine::port::{
 use atelier_engine::text_to_image::{JobSpec, loras_of, pictures_of};
 use atelier_ports::Clock;
 use atelier_ports::model_store::ModelStore;
-use atelier_ports::view::View;
 use atelier_state::blame::{Cause, Penalty};
 use atelier_state::command::{Command, Complete, Fail, Revoke};
 use atelier_state::job::{ArtifactRef, Digest};
 use atelier_state::lease::RevokeReason;
 use atelier_state::mutants::FeatureBug;
+use atelier_state::part::Part;
 use atelier_state::reply::{Refusal, Reply};
 use atelier_state::usage::Consumption;
 use atelier_state::{Warning, features, warning};
+use futures_util::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::pin::pin;
@@ -48,20 +47,19 @@ const AWAY_MAX: Duration = Duration::from_secs(3);
 
 /// For the state to get the defaults of a model that has just been loaded.
 const DEFAULTS_WAIT_MAX: Duration = Duration::from_secs(5);
+/// For the reply to an answer once its lease has ended, because that answer may be what ended it.
+const REPLY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct AttemptParts {
     pub(super) engine: Arc<dyn Engine>,
-    pub(super) proposer: Proposer,
-    pub(super) artifacts: Arc<Artifacts>,
-    pub(super) checkpoints: Arc<Checkpoints>,
-    pub(super) board: Arc<ProgressBoard>,
+    pub(super) link: Arc<dyn Link>,
+    pub(super) leases: Arc<dyn LeaseLink>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) tracer: Tracer,
     pub(super) health: Arc<Health>,
     pub(super) models: Option<Arc<dyn ModelStore>>,
     /// The model that the lease was granted for.
     pub(super) model: Option<Arc<str>>,
-    pub(super) view: watch::Receiver<View>,
     /// The supervisor's name for the work.
     pub(super) work: u64,
     pub(super) checkpoint_steps: u32,
@@ -92,7 +90,8 @@ pub(super) async fn run(parts: AttemptParts, assignment: Assignment, orders: Ord
         Ended::TooLate(refusal) => tracing::info!(%refusal, "answer came too late"),
         Ended::Stopped => tracing::info!("attempt was stopped"),
     }
-    if let Some(trace) = trace.filter(|_| !orders.taken_back.is_cancelled()) {
+    let is_recorded = matches!(ended, Ended::Answered | Ended::Failed(_));
+    if let Some(trace) = trace.filter(|_| is_recorded || !orders.taken_back.is_cancelled()) {
         trace.end(match ended {
             Ended::Answered => None,
             Ended::Failed(error) => Some(error),
@@ -116,8 +115,8 @@ fn with_likeliest_cause(parts: &AttemptParts, job: &Assignment, error: WorkError
     // A client's weights can spoil the output of any worker and any version.
     let has_own_weights = || !loras_of(&job.kind, &job.parameters).is_empty();
     let has_failed_before = || {
-        let state = &parts.view.borrow().state;
-        let is_on_trial = state.consequences(job.job, Cause::Worker).strike == Penalty::Always;
+        let part = parts.link.part(&[]);
+        let is_on_trial = part.consequences(job.job, Cause::Worker).strike == Penalty::Always;
         !is_on_trial && job.failures > 0
     };
     match error.cause {
@@ -150,7 +149,7 @@ async fn work(
     let answer = answer_to(parts, assignment, drawn, orders, &mut checkpointer).await;
     let mut answer = match answer {
         Some(complete @ Command::Complete(_))
-            if parts.view.borrow().state.features() >= features::FLEET =>
+            if parts.link.part(&[]).features >= features::FLEET =>
         {
             Command::Metered(consumed.unwrap_or_default(), Box::new(complete))
         }
@@ -183,7 +182,7 @@ async fn draw(
     trace: &mut Option<Attempt>,
     consumed: &mut Option<Consumption>,
 ) -> Result<Vec<Output>, WorkError> {
-    let progress = parts.board.begin(assignment.job, assignment.token);
+    let progress = parts.leases.progress((assignment.job, assignment.token));
     let mut away = pin!(away(parts));
     let resume = tokio::select! {
         biased;
@@ -192,15 +191,7 @@ async fn draw(
         () = &mut away => return Err(restarted()),
         resume = checkpointer.find() => resume,
     };
-    let inputs = async {
-        Ok::<_, WorkError>((pictures(parts, assignment).await?, loras(parts, assignment).await?))
-    };
-    let (inputs, lora_paths) = tokio::select! {
-        biased;
-        () = orders.stop.cancelled() => return Err(EngineError::Stopped.into()),
-        () = orders.hand_over.cancelled() => return Err(EngineError::Stopped.into()),
-        inputs = inputs => inputs?,
-    };
+    let (inputs, lora_paths) = inputs_of(parts, assignment, orders).await?;
     let (events, mut told) = mpsc::channel(ENGINE_EVENTS_MAX);
     let (work, checkpoint_steps, token) =
         (parts.work, parts.checkpoint_steps, Some(assignment.token));
@@ -237,6 +228,9 @@ async fn draw(
     };
     // The last step and the result may have come together.
     std::iter::from_fn(|| told.try_recv().ok()).for_each(observe);
+    if let Some(times) = result.as_ref().ok().and_then(|outputs| meter.times(outputs.len())) {
+        parts.leases.record_times(times);
+    }
     let engine = parts.engine.ready().borrow().clone();
     let size = meter::size_of(&assignment.kind, &assignment.parameters, &engine);
     *consumed = Some(meter.finish(parts.clock.now(), size));
@@ -275,14 +269,39 @@ async fn await_defaults(parts: &AttemptParts, assignment: &Assignment) {
         EngineState::Ready(info) if info.files.manifest.is_some()
     );
     let Some(model) = parts.model.as_deref().filter(|_| is_open && has_files) else { return };
-    let is_settled = |view: &View| {
-        view.state.features() < features::FLEET || view.state.fleet().defaults.contains_key(model)
+    let mut changes = parts.link.changes();
+    let stored = async {
+        while expects_defaults(&parts.link.part(&[]), model) && changes.next().await.is_some() {}
     };
-    let mut view = parts.view.clone();
     tokio::select! {
         biased;
-        _ = view.wait_for(is_settled) => {}
+        () = stored => {}
         () = parts.clock.sleep(DEFAULTS_WAIT_MAX) => {}
+    }
+}
+
+/// Whether a model's defaults are missing, and it is a version or is about to become the first.
+fn expects_defaults(part: &Part, model: &str) -> bool {
+    let becomes_first = part.registry.active.is_none() && part.may_add_model;
+    part.features >= features::FLEET
+        && !part.defaults.contains(model)
+        && (becomes_first || part.registry.find(model).is_some())
+}
+
+/// Fetches a job's input images and weights, unless the attempt is told to end.
+async fn inputs_of(
+    parts: &AttemptParts,
+    assignment: &Assignment,
+    orders: &Orders,
+) -> Result<(Inputs, BTreeMap<Digest, PathBuf>), WorkError> {
+    let inputs = async {
+        Ok::<_, WorkError>((pictures(parts, assignment).await?, loras(parts, assignment).await?))
+    };
+    tokio::select! {
+        biased;
+        () = orders.stop.cancelled() => Err(EngineError::Stopped.into()),
+        () = orders.hand_over.cancelled() => Err(EngineError::Stopped.into()),
+        inputs = inputs => inputs,
     }
 }
 
@@ -330,7 +349,7 @@ async fn away(parts: &AttemptParts) {
 async fn pictures(parts: &AttemptParts, assignment: &Assignment) -> Result<Inputs, WorkError> {
     let mut pictures = Inputs::default();
     for digest in pictures_of(&assignment.kind, &assignment.parameters) {
-        let fetched = parts.artifacts.fetch(digest).await;
+        let fetched = parts.leases.fetch_image((assignment.job, assignment.token), digest).await;
         let missing = |error| WorkError::storage(format!("cannot fetch an input image: {error}"));
         pictures.0.insert(digest, fetched.map_err(missing)?);
     }
@@ -339,7 +358,7 @@ async fn pictures(parts: &AttemptParts, assignment: &Assignment) -> Result<Input
 
 fn take(
     event: EngineEvent,
-    progress: &ProgressWriter,
+    progress: &Progress,
     teller: &watch::Sender<Option<EngineCheckpoint>>,
     trace: &mut Option<Attempt>,
 ) {
@@ -350,7 +369,7 @@ fn take(
             if let Some(trace) = trace {
                 trace.step(&step);
             }
-            progress.publish(step);
+            progress(step);
         }
         EngineEvent::Checkpoint(checkpoint) => {
             teller.send_replace(Some(checkpoint));
@@ -401,8 +420,10 @@ async fn answer_to(
                 Cause::Capacity => tracing::info!(%error, cause, "the job is too large here"),
                 _ => tracing::warn!(%error, cause, is_final = error.is_final, "attempt failed"),
             }
-            if !error.is_final {
-                // For the next attempt, here or elsewhere.
+            // For the next attempt, here or elsewhere. No node can fetch it from an ephemeral worker.
+            if !error.is_final && parts.link.part(&[]).is_ephemeral {
+                orders.stop.run_until_cancelled(checkpointer.hand_over()).await;
+            } else if !error.is_final {
                 checkpointer.settle().await;
             }
             Some(fail(parts, assignment, &error))
@@ -412,7 +433,7 @@ async fn answer_to(
 
 /// Returns the engine's warnings, or none while some node could not store them.
 fn engine_warnings(parts: &AttemptParts, images: &[Output]) -> Vec<Warning> {
-    if parts.view.borrow().state.features() < features::WARNINGS {
+    if parts.link.part(&[]).features < features::WARNINGS {
         return Vec::new();
     }
     warning::bounded(images.iter().flat_map(|image| image.warnings.iter().cloned()))
@@ -443,11 +464,15 @@ async fn conclude(
     answer: Command,
     stop: &CancellationToken,
 ) -> Option<Reply> {
-    loop {
+    while !stop.is_cancelled() {
+        let lease_ended = async {
+            stop.cancelled().await;
+            parts.clock.sleep(REPLY_WAIT_MAX).await;
+        };
         let proposed = tokio::select! {
             biased;
-            () = stop.cancelled() => return None,
-            proposed = parts.proposer.propose(answer.clone()) => proposed,
+            proposed = parts.link.propose(answer.clone()) => proposed,
+            () = lease_ended => return None,
         };
         match proposed {
             Ok((_, reply)) => return Some(reply),
@@ -460,6 +485,7 @@ async fn conclude(
         }
         parts.clock.sleep(RETRY).await;
     }
+    None
 }
 
 fn revoke(assignment: &Assignment) -> Command {
@@ -486,9 +512,5 @@ fn fail(parts: &AttemptParts, assignment: &Assignment, failed: &WorkError) -> Co
     let error = job_error::for_tenant(&failed.to_string());
     let (job, token, finished_ms) = (assignment.job, assignment.token, parts.clock.wall_ms());
     let fail = Fail { job, token, error, permanent: failed.is_final, finished_ms };
-    let state = &parts.view.borrow().state;
-    match failed.cause {
-        Cause::Capacity => Command::too_large(fail, failed.missing_bytes, state),
-        cause => Command::end_attempt(fail, cause, state),
-    }
+    parts.leases.failure(fail, failed)
 }

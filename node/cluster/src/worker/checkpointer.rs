@@ -3,8 +3,8 @@
 //! Owns the pictures that are finished before the job is. Nothing here can fail an attempt: what
 //! is lost, foreign or damaged is drawn again.
 
-use super::Assignment;
 use super::attempt::AttemptParts;
+use super::{Assignment, LeaseKey};
 use atelier_artifacts::KeepError;
 use atelier_artifacts::checkpoints::{Checkpoint, order_digest};
 use atelier_engine::port::{EngineCheckpoint, EngineState, Output, Resume};
@@ -45,16 +45,17 @@ impl<'a> Checkpointer<'a> {
         let EngineState::Ready(info) = ready.ok()?.clone() else { return None };
         // Only image engines make checkpoints.
         info.images?;
-        let Assignment { job, kind, parameters, .. } = self.assignment;
+        let Assignment { kind, parameters, .. } = self.assignment;
         let order = order_digest(kind, parameters, &info.model);
-        let Some(found) = self.parts.checkpoints.newest(*job, &info.class, order).await else {
+        let (leases, lease) = (&self.parts.leases, self.lease());
+        let Some(found) = leases.find_checkpoint(lease, &info.class, order).await else {
             tracing::info!("no checkpoint found; starting over");
             return None;
         };
         let (image, step) = (found.point.image, found.point.step);
         // The pictures move here, so that the result has as many copies as any other.
         for picture in &found.pictures {
-            let bytes = match self.parts.artifacts.fetch(picture.digest).await {
+            let bytes = match self.parts.leases.fetch_image(lease, picture.digest).await {
                 Ok(bytes) => bytes,
                 Err(error) => {
                     tracing::warn!(%error, "a finished image is lost; starting over");
@@ -76,7 +77,7 @@ impl<'a> Checkpointer<'a> {
         let mut point = found.point.clone();
         point.step += u32::from(mutants::is(Mutant::ResumedOneStepLater));
         // A second copy, should the peer that held it die as well before the next one is made.
-        self.parts.checkpoints.put(found);
+        self.parts.leases.hold_checkpoint(found);
         Some(Resume { class: info.class, model: info.model, point })
     }
 
@@ -90,7 +91,7 @@ impl<'a> Checkpointer<'a> {
                 std::future::pending::<()>().await;
             }
             if let Some(checkpoint) = self.settle().await {
-                self.parts.checkpoints.send(&checkpoint).await;
+                self.parts.leases.send_checkpoint(&checkpoint).await;
             }
         }
     }
@@ -107,7 +108,7 @@ impl<'a> Checkpointer<'a> {
         let Assignment { job, token, kind, parameters, .. } = self.assignment;
         let order = order_digest(kind, parameters, &model);
         let checkpoint = Checkpoint { job: *job, token: *token, class, order, point, pictures };
-        self.parts.checkpoints.put(checkpoint.clone());
+        self.parts.leases.hold_checkpoint(checkpoint.clone());
         Some(checkpoint)
     }
 
@@ -115,7 +116,7 @@ impl<'a> Checkpointer<'a> {
     pub(super) async fn hand_over(&mut self) {
         let Some(checkpoint) = self.settle().await else { return };
         let (image, step) = (checkpoint.point.image, checkpoint.point.step);
-        match self.parts.checkpoints.send(&checkpoint).await {
+        match self.parts.leases.send_checkpoint(&checkpoint).await {
             Some(peer) => tracing::info!(%peer, image, step, "checkpoint handed over"),
             None => tracing::warn!(image, step, "no peer accepted the checkpoint"),
         }
@@ -149,10 +150,14 @@ impl<'a> Checkpointer<'a> {
     async fn keep(&mut self, picture: Output) -> Result<(), KeepError> {
         let Output { media_type, data, .. } = picture;
         let bytes = u64::try_from(data.len()).expect("a usize fits");
-        let kept = self.parts.artifacts.keep(data).await?;
+        let kept = self.parts.link.store_image(Some(self.lease()), data).await?;
         let (digest, holders) = (kept.digest, kept.holders);
         self.kept.push(ArtifactRef { digest, bytes, media_type, holders });
         Ok(())
+    }
+
+    fn lease(&self) -> LeaseKey {
+        (self.assignment.job, self.assignment.token)
     }
 
     fn kept_count(&self) -> u32 {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   attempts, probes ─► Breaker, Speed ─┐
-//!   accepted requests ─► Responses ─────┴─► Monitor (pure) ─► report ─► Proposer
+//!   accepted requests ─► Responses ─────┴─► Monitor (pure) ─► report ─► Link
 //!                                                         └─► probe ──► Engine
 //! ```
 //!
@@ -18,17 +18,17 @@ mod speed;
 pub use responses::AcceptTimes;
 pub(super) use speed::Stopwatch;
 
-use super::SupervisorParts;
-use super::heartbeat::Signs;
+use super::{LinkedParts, Signs};
 use atelier_engine::port::{Engine, EngineError, EngineInfo, EngineState, Output, WorkError};
 use atelier_state::blame::Penalty;
 use atelier_state::capacity::WorkerMemory;
 use atelier_state::fleet::FleetChange;
 use atelier_state::job::JobId;
+use atelier_state::part::Part;
 use atelier_state::regions::{RegionsChange, WorkerHealth};
-use atelier_state::registry::RolloutPhase;
-use atelier_state::{Command, NodeId, Reply, State, features};
-use monitor::{Monitor, Peers, Rules};
+use atelier_state::{Command, NodeId, Reply, features};
+use futures_util::StreamExt;
+use monitor::{Monitor, Rules};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -36,19 +36,23 @@ use tokio::sync::watch;
 
 /// Time between two evaluations. Polling keeps these loops off the path of every log entry.
 const POLL: Duration = Duration::from_millis(250);
+/// The further wait of an ephemeral worker that has no job, unless something changes.
+const IDLE_POLL: Duration = Duration::from_secs(1);
 /// Time before a report that failed is proposed again.
 const RETRY: Duration = Duration::from_secs(2);
 
 /// A worker's health monitor and its loops.
 pub(super) struct Health {
     node: NodeId,
-    parts: SupervisorParts,
+    parts: LinkedParts,
+    is_ephemeral: bool,
     monitor: Mutex<Monitor>,
 }
 
 impl Health {
-    pub(super) fn new(node: NodeId, parts: SupervisorParts) -> Arc<Health> {
-        Arc::new(Health { node, parts, monitor: Mutex::default() })
+    pub(super) fn new(node: NodeId, parts: LinkedParts) -> Arc<Health> {
+        let is_ephemeral = parts.link.part(&[]).is_ephemeral;
+        Arc::new(Health { node, parts, is_ephemeral, monitor: Mutex::default() })
     }
 
     /// Reports and probes until it is dropped.
@@ -67,12 +71,12 @@ impl Health {
         result: &Result<Vec<Output>, WorkError>,
         stopwatch: Stopwatch,
     ) {
-        let (state, now) = (self.state(), self.parts.clock.now());
-        let rules = Rules::of(state.settings());
+        let (part, now) = (self.part(), self.parts.clock.now());
+        let rules = Rules::of(&part.settings);
         match result {
             Ok(_) => self.record_success(stopwatch, &rules),
             Err(WorkError { error: EngineError::Stopped | EngineError::Unfit(_), .. }) => {}
-            Err(error) => match state.consequences(job, error.cause).breaker {
+            Err(error) => match part.consequences(job, error.cause).breaker {
                 Penalty::Always => self.monitor().breaker.job_failed(now, job, &rules),
                 Penalty::IfJobSucceeds => _ = self.monitor().unblamed.insert(job),
                 _ => {}
@@ -92,7 +96,7 @@ impl Health {
 
     async fn keep_reporting(&self, signs: watch::Receiver<Signs>) -> Infallible {
         loop {
-            self.parts.clock.sleep(POLL).await;
+            self.pause(signs.clone()).await;
             let incarnation = signs.borrow().incarnation;
             if let Some(health) = self.due_report(incarnation) {
                 self.report(health).await;
@@ -104,43 +108,56 @@ impl Health {
         }
     }
 
+    /// Waits for the next evaluation. An idle ephemeral worker has little to evaluate, and one
+    /// process may run a thousand of them.
+    async fn pause(&self, mut signs: watch::Receiver<Signs>) {
+        if self.is_ephemeral && signs.borrow_and_update().running.is_empty() {
+            let mut changes = self.parts.link.changes();
+            tokio::select! {
+                biased;
+                _ = signs.changed() => {}
+                _ = changes.next() => {}
+                () = self.parts.clock.sleep(IDLE_POLL) => {}
+            }
+        }
+        self.parts.clock.sleep(POLL).await;
+    }
+
     fn due_report(&self, incarnation: u64) -> Option<WorkerHealth> {
-        let (state, now) = (self.state(), self.parts.clock.now());
-        let may_report = self.is_current(&state, incarnation);
-        let mut monitor = self.monitor();
-        let rules = Rules::of(state.settings());
-        monitor.settle_blame(now, &state, &rules);
-        monitor.advance(now, self.parts.proposer.accept_times().take(), &rules);
-        let known = may_report.then(|| state.regions().worker(self.node))?;
-        monitor.report(now, known, Peers::of(&state, self.node))
+        let (mut monitor, now) = (self.monitor(), self.parts.clock.now());
+        let part = self.parts.link.part(&Vec::from_iter(monitor.unblamed.iter().copied()));
+        let rules = Rules::of(&part.settings);
+        monitor.settle_blame(now, &part, &rules);
+        self.parts.leases.follow(&monitor.unblamed);
+        let accepted = self.parts.leases.accept_times().map(AcceptTimes::take);
+        monitor.advance(now, accepted.unwrap_or_default(), &rules);
+        self.is_current(&part, incarnation).then(|| monitor.report(now, part.health, part.peers))?
     }
 
     /// Returns the engine's memory, if the state has other figures.
     fn due_memory(&self, incarnation: u64) -> Option<WorkerMemory> {
         let capacity = self.parts.engine.as_ref()?.controlnet_capacity()?;
-        let (info, state) = (self.engine_info()?, self.state());
+        let (info, part) = (self.engine_info()?, self.part());
         let bits = (capacity.bits_per_weight * 1_000.0) as u64;
         let memory = WorkerMemory::new(&info.class, &info.model, capacity.available_bytes, bits);
-        let may_report =
-            state.features() >= features::CAUSES && self.is_current(&state, incarnation);
-        (may_report && state.fleet().memory.get(&self.node) != Some(&memory)).then_some(memory)
+        let may_report = part.features >= features::CAUSES && self.is_current(&part, incarnation);
+        (may_report && part.memory.as_ref() != Some(&memory)).then_some(memory)
     }
 
     async fn report(&self, health: WorkerHealth) {
-        let (node, before) = (self.node, self.state().regions().worker(self.node));
+        let (node, before) = (self.node, self.part().health);
         let change = RegionsChange::Report(node, health);
         if self.propose(Command::regions(change, self.parts.clock.wall_ms())).await {
             log_change(node, before, health);
         }
     }
 
-    /// Proposes a report and waits until the view shows it; false if it was not recorded.
+    /// Proposes a report and waits until the part shows it; false if it was not recorded.
     async fn propose(&self, command: Command) -> bool {
-        match self.parts.proposer.propose(command).await {
+        match self.parts.link.propose(command).await {
             Ok((_, Reply::Refused(refusal))) => tracing::debug!(%refusal, "health report refused"),
             Ok((index, _)) => {
-                // The log is gone only at shutdown.
-                let _ = self.parts.log.view().wait_for(|view| view.applied >= index).await;
+                self.parts.link.applied(index).await;
                 return true;
             }
             Err(error) => tracing::debug!(%error, "cannot report this worker's health"),
@@ -153,7 +170,7 @@ impl Health {
         let Some(engine) = &self.parts.engine else { return std::future::pending().await };
         let mut work = probe::FIRST_WORK;
         loop {
-            self.parts.clock.sleep(POLL).await;
+            self.pause(signs.clone()).await;
             let has_changed = signs.has_changed().unwrap_or(true);
             let Signs { incarnation, running } = signs.borrow_and_update().clone();
             if has_changed || !running.is_empty() {
@@ -172,20 +189,20 @@ impl Health {
     }
 
     fn due_probe(&self, incarnation: u64) -> Option<EngineInfo> {
-        let (state, now) = (self.state(), self.parts.clock.now());
-        let (rules, peers) = (Rules::of(state.settings()), Peers::of(&state, self.node));
-        let may_probe = self.is_current(&state, incarnation) && self.may_probe(&state);
+        let (part, now) = (self.part(), self.parts.clock.now());
+        let (rules, peers) = (Rules::of(&part.settings), part.peers);
+        let may_probe = self.is_current(&part, incarnation) && part.may_probe;
         (may_probe && self.monitor().wants_probe(now, peers, &rules)).then(|| self.engine_info())?
     }
 
     async fn probe(&self, engine: &dyn Engine, info: &EngineInfo, work: u64) {
         if info.images.is_none() {
             // There is no probe to run, so being ready is what closes the breaker.
-            let rules = Rules::of(self.state().settings());
+            let rules = Rules::of(&self.part().settings);
             return self.monitor().breaker.succeeded(self.parts.clock.now(), &rules);
         }
         let result = probe::run(engine, self.parts.clock.as_ref(), info, work).await;
-        let rules = Rules::of(self.state().settings());
+        let rules = Rules::of(&self.part().settings);
         match result {
             Ok(stopwatch) => self.record_success(stopwatch, &rules),
             Err(EngineError::Stopped | EngineError::Unfit(_)) => {}
@@ -197,24 +214,16 @@ impl Health {
     }
 
     async fn probing_forbidden(&self) {
-        while self.may_probe(&self.state()) {
+        while self.part().may_probe {
             self.parts.clock.sleep(POLL).await;
         }
     }
 
-    /// A probe must not disturb a drained node, a model switch or a rollout's timed probes.
-    fn may_probe(&self, state: &State) -> bool {
-        let rollout = state.registry().rollout_in_progress();
-        state.node(self.node).is_some_and(|node| node.is_open())
-            && state.has_eligible_version(self.node)
-            && rollout.is_none_or(|rollout| rollout.phase != RolloutPhase::Probing)
-    }
-
     /// Whether the state takes reports, knows this process and is recent enough to act on.
-    fn is_current(&self, state: &State, incarnation: u64) -> bool {
-        state.features() >= features::REGIONS
-            && state.node(self.node).is_some_and(|node| node.incarnation == incarnation)
-            && self.parts.log.status().borrow().follows_closely()
+    fn is_current(&self, part: &Part, incarnation: u64) -> bool {
+        part.features >= features::REGIONS
+            && part.node.as_ref().is_some_and(|node| node.incarnation == incarnation)
+            && self.parts.link.is_current()
     }
 
     fn engine_info(&self) -> Option<EngineInfo> {
@@ -224,8 +233,8 @@ impl Health {
         }
     }
 
-    fn state(&self) -> State {
-        self.parts.log.view().borrow().state.clone()
+    fn part(&self) -> Arc<Part> {
+        self.parts.link.part(&[])
     }
 
     fn monitor(&self) -> MutexGuard<'_, Monitor> {

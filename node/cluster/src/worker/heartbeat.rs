@@ -4,7 +4,7 @@
 //! nothing. A beat that takes longer than a quarter of the lease time is given up: the next one
 //! says more. Who takes the lead over knows by the beats since when nobody had it.
 
-use super::{LeaseKey, SupervisorParts, SupervisorSettings};
+use super::{Signs, SupervisorParts, SupervisorSettings};
 use crate::liveness::Beat;
 use crate::peer_service::vitals_to_wire;
 use atelier_ports::Purpose;
@@ -14,13 +14,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-/// What a beat says.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Signs {
-    pub(super) incarnation: u64,
-    pub(super) running: Vec<LeaseKey>,
-}
 
 /// What became of a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 
 use atelier_engine::port::{EngineEvent, EngineState, StageTimes, TOKENS_STAGE};
 use atelier_engine::text_to_image::pixel_steps;
+use atelier_proto::peer::v1::AttemptTimes;
 use atelier_state::usage::Consumption;
 use std::time::Duration;
 
@@ -10,6 +11,8 @@ use std::time::Duration;
 pub(super) struct Meter {
     consumed: Consumption,
     begun: Duration,
+    spent: StageTimes,
+    steps: u32,
 }
 
 impl Meter {
@@ -25,9 +28,18 @@ impl Meter {
             EngineEvent::Step(step) => {
                 let StageTimes { encode_us, denoise_us, decode_us } = step.spent;
                 self.consumed.engine_us = encode_us + denoise_us + decode_us;
+                self.spent = step.spent;
+                self.steps += u32::from(step.stage == "denoise");
             }
             EngineEvent::Checkpoint(_) => {}
         }
+    }
+
+    /// Returns what the engine has spent on so many outputs; `None` unless it generated them in steps.
+    pub(super) fn times(&self, outputs: usize) -> Option<AttemptTimes> {
+        let StageTimes { encode_us, denoise_us, decode_us } = self.spent;
+        let (images, steps) = (u32::try_from(outputs).ok()?, self.steps);
+        (steps > 0).then_some(AttemptTimes { images, steps, encode_us, denoise_us, decode_us })
     }
 
     /// Prefers the engine's own times, which leave out the wait behind the node's other jobs.

@@ -4,10 +4,10 @@
 //! until it has left the view, which may be behind. Decides, and moves nothing.
 
 use super::LeaseKey;
-use crate::traces::place_of;
 use atelier_ports::traces::Context;
-use atelier_state::job::{JobId, Phase};
+use atelier_state::job::JobId;
 use atelier_state::lease::FencingToken;
+use atelier_state::part::{LeasedJob, Outcome, Part};
 use atelier_state::roster::NodeId;
 use atelier_state::state::State;
 use bytes::Bytes;
@@ -32,6 +32,21 @@ pub struct Assignment {
     pub submitted_ms: u64,
     /// The job's place in its client's trace.
     pub trace: Option<Context>,
+}
+
+impl From<&LeasedJob> for Assignment {
+    fn from(lease: &LeasedJob) -> Assignment {
+        Assignment {
+            job: lease.job,
+            token: lease.token,
+            kind: lease.kind.to_string(),
+            parameters: lease.parameters.clone(),
+            number: lease.number,
+            failures: lease.failures,
+            submitted_ms: lease.submitted_ms,
+            trace: Context::read(&lease.traceparent, &lease.tracestate),
+        }
+    }
 }
 
 /// What to do.
@@ -73,39 +88,28 @@ impl Duties {
 
     /// Compares what the view leases to this process with what was begun.
     pub fn decide(&mut self, state: &State, incarnation: u64) -> Vec<Duty> {
+        let part = state.part(self.node, self.held.keys().map(|(job, _)| *job));
+        self.decide_from(&part, incarnation)
+    }
+
+    /// As [`Duties::decide`], from a part that was asked for the outcomes of the running jobs.
+    pub(super) fn decide_from(&mut self, part: &Part, incarnation: u64) -> Vec<Duty> {
         let mut duties = Vec::new();
         let mut leased = BTreeSet::new();
-        for (job, lease) in state.leases_of(self.node) {
-            if lease.incarnation != incarnation {
-                continue;
-            }
-            let key = (job, lease.token);
+        for lease in part.leases.iter().filter(|lease| lease.incarnation == incarnation) {
+            let key = (lease.job, lease.token);
             leased.insert(key);
             if self.held.contains_key(&key) {
                 continue;
             }
             self.held.insert(key, Held::Running);
-            let leased_job = state.job(job).expect("a leased job exists");
-            let submit = &leased_job.submit;
-            duties.push(Duty::Start(Assignment {
-                job,
-                token: lease.token,
-                kind: submit.kind.to_string(),
-                parameters: submit.parameters.clone(),
-                number: leased_job.leases,
-                failures: u32::try_from(leased_job.attempts.len()).unwrap_or(u32::MAX),
-                submitted_ms: submit.submitted_ms,
-                trace: place_of(submit),
-            }));
+            duties.push(Duty::Start(lease.into()));
         }
         self.held.retain(|key, held| leased.contains(key) || *held != Held::Ended);
         for (key, held) in &mut self.held {
             // Where its own answer has taken effect it ends by itself, as soon as it hears that.
-            let has_answered = || {
-                let job = state.job(key.0);
-                job.is_some_and(|it| it.phase == Phase::Succeeded && it.last_token == Some(key.1))
-            };
-            if *held == Held::Running && !leased.contains(key) && !has_answered() {
+            let has_answered = part.outcomes.get(&key.0) == Some(&Outcome::SucceededHere(key.1));
+            if *held == Held::Running && !leased.contains(key) && !has_answered {
                 *held = Held::Stopping;
                 duties.push(Duty::Stop { job: key.0, token: key.1 });
             }

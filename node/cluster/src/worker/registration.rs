@@ -1,16 +1,15 @@
 //! Registers this process as a worker in the replicated state.
 //!
 //! Owns the incarnation and what the roster should say. Decides in [`Registration::wanted`], by
-//! comparison with the view; [`register`] moves.
+//! comparison with the part; [`register`] moves.
 
-use super::SupervisorSettings;
-use crate::proposer::Proposer;
+use super::{Link, SupervisorSettings};
 use atelier_engine::port::EngineState;
 use atelier_ports::Clock;
-use atelier_ports::view::View;
 use atelier_state::command::{Command, RegisterNode};
 use atelier_state::features;
 use atelier_state::limits::{SLOTS_MAX, TEXT_BYTES_MAX};
+use atelier_state::part::Part;
 use atelier_state::reply::{LogIndex, Refusal, Reply};
 use atelier_state::roster::NodeId;
 use std::collections::BTreeSet;
@@ -40,7 +39,7 @@ pub(super) struct Registration {
     classes: BTreeSet<String>,
     // Of the first engine that is ready, or was last.
     model: String,
-    // The last that was applied, and where; the view may not show it yet.
+    // The last that was applied, and where; the part may not show it yet.
     last: Option<(RegisterNode, LogIndex)>,
     superseded: bool,
 }
@@ -80,7 +79,7 @@ impl Registration {
     }
 
     /// Returns what to register, when the roster says something else.
-    pub(super) fn wanted(&mut self, view: &View, engines: &[EngineState]) -> Option<RegisterNode> {
+    pub(super) fn wanted(&mut self, part: &Part, engines: &[EngineState]) -> Option<RegisterNode> {
         let ready = engines.iter().filter_map(|state| match state {
             EngineState::Ready(info) => Some(info),
             EngineState::Loading { .. } | EngineState::Unfit(_) => None,
@@ -89,28 +88,28 @@ impl Registration {
             self.classes.extend(ready.clone().map(|info| info.class.clone()));
             self.serves.clone_from(&info.serves);
             let is_understood = info.images.is_some()
-                || (info.serves.is_some() && view.state.features() >= features::SERVED_ROUTING);
+                || (info.serves.is_some() && part.features >= features::SERVED_ROUTING);
             self.model = if is_understood { cut(&info.model) } else { String::new() };
         }
         // The first model becomes active once permanent nodes have it. A job that finished sooner
         // would let an autoscaler stop the only copy.
-        let awaits_model = view.state.is_ephemeral(self.node)
-            && view.state.registry().active.is_none()
-            && !view.state.allows_mixed_versions()
+        let awaits_model = part.is_ephemeral
+            && part.registry.active.is_none()
+            && !part.allows_mixed
             && ready.clone().any(|info| info.files.manifest.is_some());
         // Leases beyond it stay; an engine that is lost may come back and finish them.
         let slots = ready.map(|_| self.slots).sum::<u32>().min(SLOTS_MAX);
-        self.says_witness = self.is_witness && view.state.features() >= features::SETTINGS;
-        self.knows_served_models = view.state.features() >= features::SERVED_MODELS;
+        self.says_witness = self.is_witness && part.features >= features::SETTINGS;
+        self.knows_served_models = part.features >= features::SERVED_MODELS;
         let has_queue = self.serves.is_none() || self.knows_served_models;
         let wanted = self.record(if has_queue && !awaits_model { slots } else { 0 });
         if let Some((last, index)) = &self.last
             && *last == wanted
-            && view.applied < *index
+            && part.applied < *index
         {
             return None;
         }
-        let known = view.state.node(self.node);
+        let known = part.node.as_ref();
         // The roster keeps the last model of an upstream that is not ready yet.
         let keeps_model = wanted.serves.is_some() && wanted.model.is_empty();
         let is_known = known.is_some_and(|known| {
@@ -171,12 +170,12 @@ impl Registration {
 
 /// Proposes a registration; after a failure it waits, so that the caller may call again at once.
 pub(super) async fn register(
-    proposer: Proposer,
+    link: Arc<dyn Link>,
     clock: Arc<dyn Clock>,
     record: RegisterNode,
 ) -> Registered {
     let node = record.node;
-    match proposer.propose(Command::RegisterNode(record.clone())).await {
+    match link.propose(Command::RegisterNode(record.clone())).await {
         Ok((index, Reply::Done)) => return Registered::At(record, index),
         Ok((_, Reply::Refused(Refusal::StaleIncarnation(known)))) => {
             return Registered::Stale(known);
@@ -213,13 +212,15 @@ mod tests {
         Registration::new(&SupervisorSettings::new("c", NodeId(1), "http://a:1"), 5)
     }
 
-    fn view(records: &[RegisterNode], applied: u64) -> View {
+    fn view(records: &[RegisterNode], applied: u64) -> Part {
         let mut state = State::new();
         for record in records {
             let reply = state.apply(LogIndex(1), &Command::RegisterNode(record.clone()));
             assert_eq!(reply, Reply::Done);
         }
-        View { state, applied: LogIndex(applied) }
+        let mut part = state.part(NodeId(1), []);
+        part.applied = LogIndex(applied);
+        part
     }
 
     #[test]

@@ -4,6 +4,7 @@
 
 mod artifacts;
 mod capacity;
+mod defaults;
 mod engine_link;
 mod fake_engine;
 mod fleet;

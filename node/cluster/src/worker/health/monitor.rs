@@ -3,9 +3,9 @@
 use super::breaker::Breaker;
 use super::responses::{Responses, Tally};
 use super::speed::Speed;
+use atelier_state::JobId;
+use atelier_state::part::{Outcome, Part, Peers, WorkerSettings};
 use atelier_state::regions::WorkerHealth;
-use atelier_state::settings::Settings;
-use atelier_state::{JobId, NodeId, Phase, State};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -27,37 +27,13 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    pub(super) fn of(settings: &Settings) -> Rules {
+    pub(super) fn of(settings: &WorkerSettings) -> Rules {
         Rules {
-            failures: settings.health_breaker_failures(),
-            successes: settings.health_breaker_successes(),
-            open: Duration::from_secs(settings.health_breaker_open_s()),
-            response_max: Duration::from_millis(settings.health_response_ms_max()),
-            window: Duration::from_secs(settings.health_response_window_s()),
-        }
-    }
-}
-
-/// How a worker compares with the others of its class.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Peers {
-    /// None of them has reported a cost.
-    Unmeasured,
-    Measured,
-    /// They are several times faster.
-    Faster,
-}
-
-impl Peers {
-    pub(super) fn of(state: &State, node: NodeId) -> Peers {
-        let class = |node| state.node(node).map(|node| &node.class);
-        let is_measured = |(other, health): (&NodeId, &WorkerHealth)| {
-            *other != node && health.cost_ns > 0 && class(*other) == class(node)
-        };
-        match state.regions().workers.iter().any(is_measured) {
-            true if state.is_slow_worker(node) => Peers::Faster,
-            true => Peers::Measured,
-            false => Peers::Unmeasured,
+            failures: settings.breaker_failures,
+            successes: settings.breaker_successes,
+            open: Duration::from_secs(settings.breaker_open_s),
+            response_max: Duration::from_millis(settings.response_ms_max),
+            window: Duration::from_secs(settings.response_window_s),
         }
     }
 }
@@ -85,13 +61,14 @@ impl Monitor {
     }
 
     /// Counts the jobs that failed here and have succeeded elsewhere.
-    pub(super) fn settle_blame(&mut self, now: Duration, state: &State, rules: &Rules) {
-        self.unblamed.retain(|id| {
-            let Some(job) = state.job(*id) else { return false };
-            if job.phase == Phase::Succeeded {
+    pub(super) fn settle_blame(&mut self, now: Duration, part: &Part, rules: &Rules) {
+        self.unblamed.retain(|id| match part.outcomes.get(id) {
+            None | Some(Outcome::Unfinished) => true,
+            Some(Outcome::SucceededElsewhere | Outcome::SucceededHere(_)) => {
                 self.breaker.job_failed(now, *id, rules);
+                false
             }
-            !job.phase.is_terminal()
+            Some(_) => false,
         });
     }
 
@@ -128,10 +105,10 @@ impl Monitor {
         }
         let has_waited = |since: Duration| now.saturating_sub(since) >= rules.open;
         let needs_sample = match peers {
-            Peers::Unmeasured => false,
             // A standby gets no jobs, but a slow worker can only be recognized by comparison with it.
             Peers::Measured => self.speed.cost_ns() == 0,
             Peers::Faster => has_waited(self.speed.sampled_at()),
+            _ => false,
         };
         (needs_sample || self.speed.is_stale())
             && now.saturating_sub(self.busy_at) >= IDLE_MIN

@@ -1,6 +1,6 @@
 //! The health rules at their default settings.
 
-use super::monitor::{Monitor, Peers, Rules};
+use super::monitor::{Monitor, Rules};
 use super::responses::Tally;
 use super::speed::{Stopwatch, Timing};
 use atelier_engine::port::{
@@ -8,8 +8,8 @@ use atelier_engine::port::{
 };
 use atelier_engine::text_to_image::JobSpec;
 use atelier_state::job::JobId;
+use atelier_state::part::{Part, Peers, WorkerSettings};
 use atelier_state::regions::WorkerHealth;
-use atelier_state::settings::Settings;
 use atelier_state::{
     Assign, Command, Complete, Fail, FencingToken, LogIndex, NodeId, RaiseFeatures, RegisterNode,
     State, Submit,
@@ -24,7 +24,7 @@ fn s(seconds: u64) -> Duration {
 }
 
 fn rules() -> Rules {
-    Rules::of(&Settings::default())
+    Rules::of(&WorkerSettings::default())
 }
 
 /// A model of a million pixels: a pass of one millisecond costs one nanosecond per pixel.
@@ -111,13 +111,12 @@ fn a_served_request_counts_only_if_it_succeeds_elsewhere() {
                 }),
             };
             monitor.unblamed.insert(job);
-            for command in [
-                Command::Submit(submit),
-                Command::Assign(Assign { job, node, incarnation: 1 }),
-                end,
-            ] {
+            state.apply(LogIndex(1), &Command::Submit(submit));
+            for command in [Command::Assign(Assign { job, node, incarnation: 1 }), end] {
+                monitor.settle_blame(s(0), &Part::default(), &rules());
+                assert!(monitor.unblamed.contains(&job), "its outcome is open, or not answered");
                 state.apply(LogIndex(1), &command);
-                monitor.settle_blame(s(0), &state, &rules());
+                monitor.settle_blame(s(0), &state.part(node, [job]), &rules());
             }
         }
         assert_eq!((health(&mut monitor).breaker_open, monitor.unblamed.len()), (succeeds, 0));

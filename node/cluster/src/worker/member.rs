@@ -1,0 +1,174 @@
+//! A member's implementation of the worker's ports: its own log, proposer and stores.
+
+use super::link::{LeaseKey, LeaseLink, Link, Progress, Signs};
+use super::{AcceptTimes, SupervisorParts, SupervisorSettings, heartbeat};
+use crate::proposer::{ProposeFailure, Proposer};
+use atelier_artifacts::checkpoints::Checkpoint;
+use atelier_artifacts::{Artifacts, KeepError, Kept};
+use atelier_engine::port::WorkError;
+use atelier_ports::view::View;
+use atelier_ports::{Log, RaftStatus};
+use atelier_state::blame::Cause;
+use atelier_state::part::Part;
+use atelier_state::registry::VersionId;
+use atelier_state::{Command, Digest, Fail, JobId, LogIndex, Node, NodeId, Reply, State};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream};
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// Computes a member's part from its view.
+pub(crate) struct MemberLink {
+    node: NodeId,
+    view: watch::Receiver<View>,
+    status: watch::Receiver<RaftStatus>,
+    proposer: Proposer,
+    artifacts: Arc<Artifacts>,
+}
+
+/// Runs a member's leases with its own stores.
+pub(super) struct MemberLeases {
+    pub(super) parts: SupervisorParts,
+    pub(super) settings: SupervisorSettings,
+}
+
+/// What [`Link::changes`] reports. A whole part would cost a walk over all workers for each entry.
+#[derive(PartialEq)]
+struct Watched {
+    features: u32,
+    node: Option<Node>,
+    leases: Vec<LeaseKey>,
+    active: Option<VersionId>,
+    defaults: Vec<String>,
+    allows_mixed: bool,
+}
+
+impl Watched {
+    fn of(state: &State, node: NodeId) -> Watched {
+        Watched {
+            features: state.features(),
+            node: state.node(node).cloned(),
+            leases: state.leases_of(node).map(|(job, lease)| (job, lease.token)).collect(),
+            active: state.registry().active,
+            defaults: state.fleet().defaults.keys().cloned().collect(),
+            allows_mixed: state.allows_mixed_versions(),
+        }
+    }
+}
+
+impl MemberLink {
+    pub(crate) fn new(
+        node: NodeId,
+        log: &dyn Log,
+        proposer: Proposer,
+        artifacts: Arc<Artifacts>,
+    ) -> Arc<MemberLink> {
+        Arc::new(MemberLink { node, view: log.view(), status: log.status(), proposer, artifacts })
+    }
+}
+
+impl Link for MemberLink {
+    fn part(&self, asked: &[JobId]) -> Arc<Part> {
+        let view = self.view.borrow().clone();
+        let mut part = view.state.part(self.node, asked.iter().copied());
+        // The state does not count Raft's own entries.
+        part.applied = view.applied;
+        Arc::new(part)
+    }
+
+    fn changes(&self) -> BoxStream<'static, ()> {
+        let (node, view) = (self.node, self.view.clone());
+        let seen = Watched::of(&view.borrow().state, node);
+        Box::pin(stream::unfold((view, seen), move |(mut view, seen)| async move {
+            loop {
+                view.changed().await.ok()?;
+                let now = Watched::of(&view.borrow_and_update().state, node);
+                if now != seen {
+                    return Some(((), (view, now)));
+                }
+            }
+        }))
+    }
+
+    fn is_member(&self) -> bool {
+        let status = self.status.borrow();
+        status.voters.contains(&self.node) || status.learners.contains(&self.node)
+    }
+
+    fn is_current(&self) -> bool {
+        self.status.borrow().follows_closely()
+    }
+
+    fn propose(
+        &self,
+        command: Command,
+    ) -> BoxFuture<'_, Result<(LogIndex, Reply), ProposeFailure>> {
+        Box::pin(self.proposer.propose(command))
+    }
+
+    fn applied(&self, index: LogIndex) -> BoxFuture<'_, ()> {
+        let mut view = self.view.clone();
+        Box::pin(async move { drop(view.wait_for(|view| view.applied >= index).await) })
+    }
+
+    fn store_image(
+        &self,
+        _lease: Option<LeaseKey>,
+        data: Bytes,
+    ) -> BoxFuture<'_, Result<Kept, KeepError>> {
+        Box::pin(self.artifacts.keep(data))
+    }
+}
+
+impl LeaseLink for MemberLeases {
+    fn heartbeats(
+        &self,
+        signs: watch::Receiver<Signs>,
+        end: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(heartbeat::run(self.parts.clone(), self.settings.clone(), signs, end))
+    }
+
+    fn failure(&self, fail: Fail, error: &WorkError) -> Command {
+        let view = self.parts.log.view();
+        let state = &view.borrow().state;
+        match error.cause {
+            Cause::Capacity => Command::too_large(fail, error.missing_bytes, state),
+            cause => Command::end_attempt(fail, cause, state),
+        }
+    }
+
+    fn progress(&self, (job, token): LeaseKey) -> Progress {
+        let writer = self.parts.board.begin(job, token);
+        Box::new(move |step| writer.publish(step))
+    }
+
+    fn fetch_image(&self, _: LeaseKey, digest: Digest) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async move {
+            self.parts.artifacts.fetch(digest).await.map_err(|error| error.to_string())
+        })
+    }
+
+    fn send_checkpoint<'a>(&'a self, checkpoint: &'a Checkpoint) -> BoxFuture<'a, Option<NodeId>> {
+        Box::pin(self.parts.checkpoints.send(checkpoint))
+    }
+
+    fn find_checkpoint<'a>(
+        &'a self,
+        (job, _): LeaseKey,
+        class: &'a str,
+        order: Digest,
+    ) -> BoxFuture<'a, Option<Checkpoint>> {
+        Box::pin(self.parts.checkpoints.newest(job, class, order))
+    }
+
+    fn hold_checkpoint(&self, checkpoint: Checkpoint) {
+        self.parts.checkpoints.put(checkpoint);
+    }
+
+    fn accept_times(&self) -> Option<&AcceptTimes> {
+        Some(self.parts.proposer.accept_times())
+    }
+}
