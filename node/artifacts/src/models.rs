@@ -19,6 +19,7 @@ mod hashing;
 mod import;
 mod library;
 mod locks;
+mod origin;
 mod pace;
 mod partial;
 mod peers;
@@ -30,6 +31,7 @@ mod store;
 mod upload;
 mod versions;
 
+pub use origin::Origin;
 pub use service::FilesService;
 pub use upload::UploadError;
 
@@ -84,6 +86,8 @@ pub struct Models {
     /// Until when no peer is asked again to copy each file. Old entries are dropped at each look.
     replicated: Mutex<BTreeMap<Blob, Duration>>,
     bucket: OnceLock<Arc<dyn BlobStore>>,
+    /// Only an ephemeral worker has one.
+    origin: OnceLock<Arc<dyn Origin>>,
 }
 
 impl Models {
@@ -103,6 +107,7 @@ impl Models {
             progress: progress::Progress::default(),
             replicated: Mutex::default(),
             bucket: OnceLock::new(),
+            origin: OnceLock::new(),
             parts,
         })
     }
@@ -168,7 +173,10 @@ impl ModelStore for Models {
         &self,
         blobs: BTreeSet<Blob>,
     ) -> BoxFuture<'_, Result<(), ModelStoreError>> {
-        Box::pin(self.replicate(blobs))
+        match self.origin.get() {
+            Some(origin) => Box::pin(self.push(&**origin, blobs)),
+            None => Box::pin(self.replicate(blobs)),
+        }
     }
 
     fn path(&self, blob: Blob) -> PathBuf {
@@ -182,7 +190,7 @@ impl ModelStore for Models {
     }
 
     fn collect(&self, wanted: BTreeSet<Blob>, released: BTreeSet<Blob>) -> BoxFuture<'_, ()> {
-        Box::pin(self.store.collect(wanted, released))
+        Box::pin(self.store.collect(wanted, self.origin.get().is_none().then_some(released)))
     }
 }
 

@@ -3,7 +3,7 @@
 use super::metrics::Metrics;
 use atelier_engine::port::{
     ControlNetCapacity, ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent, EngineState,
-    EngineStep, Output, TOKENS_STAGE, Vitals, Work, WorkError,
+    EngineStep, Output, StoredVersion, TOKENS_STAGE, Vitals, Work, WorkError,
 };
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::{Batch, Clock, Store, StoreError, Tree};
@@ -92,6 +92,14 @@ impl Engine for MeteredEngine {
 
     fn vitals(&self) -> Vitals {
         self.inner.vitals()
+    }
+
+    fn load(&self, version: StoredVersion) -> BoxFuture<'_, ()> {
+        self.inner.load(version)
+    }
+
+    fn has_configured_model(&self) -> bool {
+        self.inner.has_configured_model()
     }
 }
 

@@ -27,6 +27,21 @@ pub enum CheckpointError {
     Digest,
 }
 
+impl Checkpoint {
+    /// Encodes it, with a digest.
+    pub async fn to_wire(&self) -> pb::Checkpoint {
+        encode(self).await
+    }
+
+    /// Decodes a message, and checks everything that can be checked without an engine.
+    ///
+    /// # Errors
+    /// As [`CheckpointError`] says.
+    pub async fn from_wire(message: pb::Checkpoint) -> Result<Checkpoint, CheckpointError> {
+        decode(message).await
+    }
+}
+
 pub(super) async fn encode(checkpoint: &Checkpoint) -> pb::Checkpoint {
     let Checkpoint { job, token, class, order, point, pictures } = checkpoint.clone();
     let Point { image, step, latents } = point;

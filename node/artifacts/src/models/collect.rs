@@ -18,13 +18,14 @@ const UNUSED_KEPT: Duration = Duration::from_secs(24 * 3600);
 const USE_PRECISION: Duration = Duration::from_secs(600);
 
 impl Store {
+    /// Without `released`, every unwanted file is released.
     pub(super) async fn collect(
         self: &Arc<Self>,
         wanted: BTreeSet<Blob>,
-        released: BTreeSet<Blob>,
+        released: Option<BTreeSet<Blob>>,
     ) {
         let digests = |blobs: BTreeSet<Blob>| blobs.iter().map(|blob| blob.digest).collect();
-        let (wanted, released): (BTreeSet<_>, BTreeSet<_>) = (digests(wanted), digests(released));
+        let (wanted, released): (BTreeSet<_>, _) = (digests(wanted), released.map(digests));
         self.uploading().retain(|digest| !wanted.contains(digest));
         let found = self.run(move |store| {
             wanted.iter().for_each(|digest| store.mark_used(*digest));
@@ -34,7 +35,7 @@ impl Store {
         });
         let (wanted, unwanted) = found.await;
         for digest in unwanted {
-            let is_released = released.contains(&digest);
+            let is_released = released.as_ref().is_none_or(|it| it.contains(&digest));
             let deleted = self.locked(digest, move |store| store.delete(digest, is_released));
             if let Err(error) = deleted.await {
                 tracing::warn!(%digest, %error, "cannot delete an unused model file");

@@ -1,14 +1,16 @@
-//! Fetches missing files from peers, or else from the backups in object storage.
+//! Fetches missing files from peers, or else from the backups in object storage. An ephemeral worker
+//! fetches them from its origin.
 
 use super::hashing::is_outline;
 use super::partial::{Partial, PieceError};
 use super::peers::Peer;
 use super::service::blob_to_wire;
-use super::{Models, blocking, bucket, disk_error, unavailable};
+use super::{Models, Origin, blocking, bucket, disk_error, unavailable};
 use atelier_ports::model_store::ModelStoreError;
 use atelier_proto::peer::v1::{GetOutlineRequest, GetPieceRequest};
 use atelier_proto::pieces;
 use atelier_state::registry::{Blob, StorageFaultKind};
+use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::io;
@@ -26,7 +28,14 @@ const HASHED_BYTES_PER_S_MIN: u64 = 10_000_000;
 /// often have the same length, and hashing them all would take longer than the transfer.
 const LIKELY_COPIES_MAX: usize = 4;
 
-/// Why a file was not fetched from one peer.
+/// Where a file is requested.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Peer(&'a Peer),
+    Origin(&'a dyn Origin),
+}
+
+/// Why a file was not fetched from one source.
 enum Failure {
     /// Another peer may do better.
     Source(Status),
@@ -54,8 +63,16 @@ impl Models {
             return Ok(());
         }
         let mut last_failure = String::new();
+        if let Some(origin) = self.origin.get() {
+            match self.fetch_from(Source::Origin(&**origin), blob).await {
+                Ok(()) => return Ok(()),
+                Err(Failure::Disk(error)) => return Err(self.store.write_error(&error)),
+                Err(Failure::Source(status)) if status.code() == Code::NotFound => {}
+                Err(Failure::Source(status)) => last_failure = format!(" ({})", status.message()),
+            }
+        }
         for peer in self.peers() {
-            match self.fetch_from(&peer, blob).await {
+            match self.fetch_from(Source::Peer(&peer), blob).await {
                 Ok(()) => return Ok(()),
                 Err(Failure::Disk(error)) => return Err(self.store.write_error(&error)),
                 Err(Failure::Source(status)) if status.code() == Code::NotFound => {}
@@ -86,19 +103,14 @@ impl Models {
         )))
     }
 
-    async fn fetch_from(&self, peer: &Peer, blob: Blob) -> Result<(), Failure> {
-        let (cluster, file) = (self.parts.cluster.clone(), Some(blob_to_wire(blob)));
-        let timeout = REQUEST_TIMEOUT + Duration::from_secs(blob.bytes / HASHED_BYTES_PER_S_MIN);
-        let mut files = peer.files.clone();
-        let reply =
-            self.call(timeout, files.get_outline(GetOutlineRequest { cluster, file })).await;
-        let outline = reply.map_err(Failure::Source)?.outline;
+    async fn fetch_from(&self, source: Source<'_>, blob: Blob) -> Result<(), Failure> {
+        let outline = self.request_outline(source, blob).await.map_err(Failure::Source)?;
         let outline = blocking(move || is_outline(blob, &outline).then_some(outline)).await;
         let outline = outline.ok_or_else(|| damaged("the outline"))?;
         let partial = self.store.begin(blob, outline).await.map_err(Failure::Disk)?;
         self.progress.set(blob, partial.bytes());
         stream::iter(partial.missing())
-            .map(|piece| self.fetch_piece(peer, &partial, piece))
+            .map(|piece| self.fetch_piece(source, &partial, piece))
             .buffer_unordered(PIECES_IN_FLIGHT)
             .try_collect()
             .await
@@ -106,27 +118,31 @@ impl Models {
 
     async fn fetch_piece(
         &self,
-        peer: &Peer,
+        source: Source<'_>,
         partial: &Arc<Partial>,
         piece: u32,
     ) -> Result<(), Failure> {
-        let (blob, mut files) = (partial.blob, peer.files.clone());
+        let blob = partial.blob;
         let range = pieces::range(blob.bytes, piece);
         let _permit = self.pieces_in_flight.acquire().await.expect("it is never closed");
         for verify in [false, true] {
-            let rate = self.parts.view.borrow().state.settings().models_transfer_mb_per_s();
+            let (peer, rate) = match source {
+                Source::Peer(peer) => {
+                    let view = self.parts.view.borrow();
+                    (Some(peer.node.0), view.state.settings().models_transfer_mb_per_s())
+                }
+                Source::Origin(origin) => (None, origin.mb_per_s()),
+            };
             self.pace.admit(&*self.parts.clock, range.end - range.start, rate).await;
-            let (cluster, file) = (self.parts.cluster.clone(), Some(blob_to_wire(blob)));
-            let request = GetPieceRequest { cluster, file, piece, verify };
-            let reply = self.call(REQUEST_TIMEOUT, files.get_piece(request)).await;
-            match self.store.put(partial, piece, reply.map_err(Failure::Source)?.data).await {
+            let data = self.request_piece(source, blob, piece, verify).await;
+            match self.store.put(partial, piece, data.map_err(Failure::Source)?).await {
                 Ok(()) => {
                     self.progress.set(blob, partial.bytes());
                     return Ok(());
                 }
                 Err(PieceError::Damaged) => {
                     let digest = blob.digest;
-                    tracing::warn!(peer = %peer.node, %digest, piece, "received a damaged piece");
+                    tracing::warn!(peer, %digest, piece, "received a damaged piece");
                 }
                 Err(PieceError::Abandoned) => {
                     return Err(Failure::Source(Status::aborted("the transfer was interrupted")));
@@ -135,6 +151,33 @@ impl Models {
             }
         }
         Err(damaged("a piece"))
+    }
+
+    async fn request_outline(&self, source: Source<'_>, blob: Blob) -> Result<Bytes, Status> {
+        let mut files = match source {
+            Source::Peer(peer) => peer.files.clone(),
+            Source::Origin(origin) => return origin.outline(blob).await,
+        };
+        let (cluster, file) = (self.parts.cluster.clone(), Some(blob_to_wire(blob)));
+        let timeout = REQUEST_TIMEOUT + Duration::from_secs(blob.bytes / HASHED_BYTES_PER_S_MIN);
+        let request = GetOutlineRequest { cluster, file };
+        Ok(self.call(timeout, files.get_outline(request)).await?.outline)
+    }
+
+    async fn request_piece(
+        &self,
+        source: Source<'_>,
+        blob: Blob,
+        piece: u32,
+        verify: bool,
+    ) -> Result<Bytes, Status> {
+        let mut files = match source {
+            Source::Peer(peer) => peer.files.clone(),
+            Source::Origin(origin) => return origin.piece(blob, piece, verify).await,
+        };
+        let (cluster, file) = (self.parts.cluster.clone(), Some(blob_to_wire(blob)));
+        let request = GetPieceRequest { cluster, file, piece, verify };
+        Ok(self.call(REQUEST_TIMEOUT, files.get_piece(request)).await?.data)
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod bucket;
 mod library;
+mod origin;
 mod storage;
 mod support;
 mod transfer;
