@@ -14,6 +14,13 @@ use serde_json::{Value, json};
 
 const VOTERS: &str = "app.kubernetes.io/component=voter";
 const WORKERS: &str = "app.kubernetes.io/component=worker";
+/// The GJSON path of a field, unless the signal is stale.
+const UNLESS_STALE: &str = "[@this].#(stale==~false).";
+const BACKUPS: &str = "workers.replicas=0,\
+    voters.extraVolumes[0].name=backups,voters.extraVolumeMounts[0].name=backups,\
+    voters.extraVolumes[0].persistentVolumeClaim.claimName=backups,\
+    voters.extraVolumeMounts[0].mountPath=/backups,\
+    voters.env[0].name=ATELIER_BACKUP_DIRECTORY,voters.env[0].value=/backups";
 const SERVICE_NAMES: [&str; 2] = ["atelier", "atelier.default.svc"];
 
 #[test]
@@ -44,13 +51,15 @@ fn workers_scale_to_zero_and_back() {
         // An upgrade keeps the number of workers that KEDA chose.
         prepare_keda(&plane, (&network, 5), &studio);
         deploy(&plane, "workers.gpus=0,keda.enabled=true");
+        let token = run_cli(&plane, (&network, 5), "worker token rented");
+        plane.create_secret("rented", &[format!("--from-literal=token={}", token.trim())]);
         plane.kubectl(&["scale", "deployment/atelier-worker", "--replicas=0"]);
-        deploy(&plane, "workers.gpus=0,keda.enabled=true,keda.maxReplicas=4");
+        deploy(&plane, "workers.gpus=0,keda.enabled=true,secrets.workerToken=rented");
         assert_eq!(plane.get("deployment/atelier-worker")["spec"]["replicas"], 0);
         plane.pods(WORKERS, 0).await;
         assert_eq!(read_trigger(&plane, (&network, 5)), 0);
 
-        // The next worker has no model, and fetches it from the voters.
+        // The next worker has only a worker token, and fetches the model from the voters.
         let accepted = client.submit_request(&picture("a blue square", 2, 2)).await.unwrap();
         eventually(async || match read_trigger(&plane, (&network, 5)) {
             0 => Err("a job waits, but no slot is needed".to_owned()),
@@ -58,7 +67,8 @@ fn workers_scale_to_zero_and_back() {
         })
         .await;
         plane.kubectl(&["scale", "deployment/atelier-worker", "--replicas=1"]);
-        start_worker(&mut plane, (&network, 5)).await;
+        let second = start_worker(&mut plane, (&network, 5)).await;
+        assert!(!plane.get(&format!("pod/{second}"))["spec"].to_string().contains("atelier-token"));
         let job = client.follow(accepted.job, |_, _| ()).await.unwrap();
         assert_eq!(job.artifacts.len(), 1, "{job:?}");
         assert_eq!(job.model, first_job.model);
@@ -90,15 +100,62 @@ fn options_reach_the_pods_and_the_ca_key_is_rejected() {
         let config_of = |pod: &Value| {
             run(kubelet::container_command(&plane, pod, (&network, 1)).arg("--print-config"))
         };
-        let voter = config_of(&plane.pods(VOTERS, 3).await[0]);
+        let pod = plane.pods(VOTERS, 3).await.remove(0);
+        let spread = &pod["spec"]["topologySpreadConstraints"][0]["labelSelector"]["matchLabels"];
+        assert_eq!(spread["app.kubernetes.io/component"], "voter");
+        assert_eq!(pod["spec"]["securityContext"]["runAsUser"], Value::Null);
+        let voter = config_of(&pod);
+        assert!(voter.contains("http = \"0.0.0.0:7860\"") && voter.contains("age1ql3z"), "{voter}");
         assert!(voter.contains("url = \"s3://bucket/studio\""), "{voter}");
         let worker = plane.pods(WORKERS, 1).await.remove(0);
+        assert_eq!(worker["metadata"]["labels"]["team"], "art");
+        assert_eq!(list(&worker["spec"]["containers"][0]["ports"]).len(), 1);
         assert!(config_of(&worker).contains("region = \"north\""));
         assert_eq!(worker["spec"]["containers"][0]["resources"]["limits"]["nvidia.com/gpu"], "2");
         for secret in ["atelier-voters", "bucket"] {
             assert!(!worker["spec"].to_string().contains(secret), "a worker gets {secret}");
         }
     });
+}
+
+#[test]
+fn a_backup_is_restored_into_new_volumes() {
+    in_namespace("chart::a_backup_is_restored_into_new_volumes", &["helm"], async {
+        let network = Network::new(3);
+        let mut plane = ControlPlane::start(&network).await;
+        create_secrets(&plane);
+        deploy(&plane, BACKUPS);
+        start_voters(&mut plane, &network).await;
+        run_cli(&plane, (&network, 1), "key create before-the-loss --role view");
+        run_cli(&plane, (&network, 1), "cluster backup");
+        for id in 1..=3 {
+            plane.terminate(&format!("atelier-voter-{id}")).await;
+            fs::remove_dir_all(plane.file(&format!("data-atelier-voter-{id}"))).unwrap();
+        }
+
+        let restore = format!("{BACKUPS},restore.from=/backups/studio-node-1");
+        let refusal =
+            || try_run(&mut helm(plane.file("config"), "upgrade --install atelier", &restore));
+        assert!(refusal().unwrap_err().contains("helm uninstall"));
+        plane.kubectl(&["delete", "statefulset/atelier-voter", "--cascade=foreground"]);
+        assert!(refusal().unwrap_err().contains("delete the claim data-atelier-voter-2"));
+        plane.kubectl(&["delete", "pvc", "--selector", VOTERS]);
+        deploy(&plane, &restore);
+        let job = plane.pods("app.kubernetes.io/component=restore", 1).await.remove(0);
+        run(&mut kubelet::container_command(&plane, &job, (&network, 2)));
+
+        deploy(&plane, &format!("{BACKUPS},voters.rejoin=true"));
+        start_voters(&mut plane, &network).await;
+        assert!(run_cli(&plane, (&network, 1), "key list").contains("before-the-loss"));
+        let members = run_cli(&plane, (&network, 1), "member list --format name");
+        assert_eq!(members.lines().count(), 3, "{members}");
+    });
+}
+
+fn run_cli(plane: &ControlPlane, machine: Machine<'_>, words: &str) -> String {
+    let mut command = kubelet::command_on(plane, machine, command_line());
+    command.current_dir(plane.file("studio")).args(["--endpoints", "https://atelier:7861"]);
+    run(command.args(["--ca", "ca.pem", "--api-key-file", "admin.key"]).args(words.split(' ')))
 }
 
 fn voter_hosts() -> [String; 3] {
@@ -171,10 +228,7 @@ async fn await_members(client: &Client, count: usize) {
 
 /// Creates KEDA's Secret, and its two kinds of object, without their schemas.
 fn prepare_keda(plane: &ControlPlane, machine: Machine<'_>, studio: &str) {
-    let mut create = kubelet::command_on(plane, machine, command_line());
-    create.current_dir(studio).args(["--endpoints", "https://atelier:7861", "--ca", "ca.pem"]);
-    create.args(["--api-key-file", "admin.key", "key", "create", "keda", "--role", "view"]);
-    let token = run(&mut create);
+    let token = run_cli(plane, machine, "key create keda --role view");
     let arguments = ["deploy", "certificate", "keda", "keda", "--directory", studio];
     run(Command::new(command_line()).args(arguments));
     let files = ["ca.pem", "keda.pem", "keda.key"].map(|it| format!("--from-file={studio}/{it}"));
@@ -235,6 +289,7 @@ fn read_trigger(plane: &ControlPlane, machine: Machine<'_>) -> u64 {
     }
     let body = run(curl.arg(text(&trigger["metadata"]["url"])));
     let signal: Value = serde_json::from_str(&body).unwrap();
-    let value = signal[text(&trigger["metadata"]["valueLocation"])].as_u64();
+    let field = text(&trigger["metadata"]["valueLocation"]).strip_prefix(UNLESS_STALE).unwrap();
+    let value = signal[field].as_u64().filter(|_| signal["stale"] != true);
     value.unwrap_or_else(|| panic!("no value in {body}"))
 }

@@ -4,11 +4,11 @@ use super::helm::{OPTIONS, helm};
 use super::{are_installed, run, try_run};
 
 /// Values, and a part of the error.
-const REJECTED: [(&str, &str); 18] = [
+const REJECTED: [(&str, &str); 28] = [
     ("worker.replicas=2", "worker"),
     ("workers.replica=2", "replica"),
     ("workers.replicas=-1", "replicas"),
-    ("workers.replicas=60", "replicas"),
+    ("workers.replicas=2049", "replicas"),
     ("workers.region=a b", "region"),
     ("workers.volume.kind=hostPath", "kind"),
     ("workers.volume.storageClass=fast", "needs workers.volume.kind=ephemeral"),
@@ -23,6 +23,32 @@ const REJECTED: [(&str, &str); 18] = [
     ("storage.url=s3://bucket", "needs storage.secret"),
     ("storage.url=s3://bucket,storage.secret=a,storage.credentials=instance", "set only one"),
     ("storage.secret=a", "need storage.url"),
+    ("userId=0", "userId"),
+    ("model.id=a/b/README.md", "id"),
+    ("workers.volume.request=1Ti", "greater than workers.volume.size"),
+    ("workers.volume.request=1Gi,workers.volume.kind=ephemeral", "kind=emptyDir"),
+    (r"workers.podLabels.app\.kubernetes\.io/component=voter", "selects its pods"),
+    ("workers.env[0].name=A,workers.env[1].name=A", "sets A twice"),
+    ("voters.extraVolumes[0].name=data", "another name"),
+    ("backup.recipients[0]=AGE-SECRET-KEY-1", "recipients"),
+    ("backup.recipients[0]=age1a", "needs storage.url"),
+    ("restore.from=bucket", "from"),
+];
+
+/// Values, and a part of the objects.
+const RENDERED: [(&str, &str); 11] = [
+    ("", r#""ephemeral-storage":"36Gi""#),
+    ("workers.volume.size=20G", r#""ephemeral-storage":"20G""#),
+    ("workers.volume.request=70Gi", r#""ephemeral-storage":"70Gi""#),
+    ("userId=1000680000", "runAsUser: 1000680000"),
+    ("workers.runtimeClassName=nvidia", r#"runtimeClassName: "nvidia""#),
+    ("voters.affinity.nodeAffinity.a=b", r#"{"nodeAffinity":{"a":"b"},"podAntiAffinity":"#),
+    ("model.id=a/b/q4/c.gguf@main", r#""value":"a/b/q4/c.gguf@main""#),
+    ("keda.enabled=true,keda.maxReplicas=1000", "maxReplicaCount: 1000"),
+    ("podMonitor.enabled=true,podMonitor.labels.release=a", r#""release":"a""#),
+    ("restore.from=s3://a,restore.identitySecret=b,restore.flags={--dry-run}", r#"- "--dry-run""#),
+    // As after `--reuse-values` from a chart that lacked them.
+    ("userId=null,backup=null,restore=null,podMonitor=null,voters.affinity=null", "runAsUser: 1000"),
 ];
 
 #[test]
@@ -36,6 +62,19 @@ fn the_chart_passes_lint() {
         run(&mut helm(&config, "lint --strict", values));
         // Lint only logs a template's `fail`.
         run(&mut helm(&config, "template atelier", values));
+    }
+}
+
+#[test]
+fn values_reach_the_objects() {
+    if !are_installed(&["helm"]) {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let config = directory.path().join("config");
+    for (values, expected) in RENDERED {
+        let objects = run(&mut helm(&config, "template atelier", values));
+        assert!(objects.contains(expected), "{values}: no {expected} in {objects}");
     }
 }
 

@@ -100,7 +100,10 @@ impl ControlPlane {
     pub(super) async fn terminate(&mut self, name: &str) -> ExitStatus {
         let process = self.processes.get_mut(name).unwrap();
         kill_process(Pid::from_child(process), Signal::TERM).unwrap();
-        eventually(async || process.try_wait().unwrap().ok_or(format!("{name} still runs"))).await
+        let exited = async || process.try_wait().unwrap().ok_or(format!("{name} still runs"));
+        let status = eventually(exited).await;
+        self.processes.remove(name);
+        status
     }
 
     pub(super) fn kubectl(&self, arguments: &[&str]) -> String {

@@ -44,9 +44,9 @@ pub(super) async fn await_ready(plane: &ControlPlane, pod: &Value, id: u64) {
     let container = &pod["spec"]["containers"][0];
     for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
         let request = &container[probe]["httpGet"];
-        assert_eq!(request["scheme"], "HTTPS");
+        let scheme = text(&request["scheme"]).to_lowercase();
         let port = &named(&container["ports"], &request["port"])["containerPort"];
-        let url = format!("https://{}:{port}{}", Network::host(id), text(&request["path"]));
+        let url = format!("{scheme}://{}:{port}{}", Network::host(id), text(&request["path"]));
         // Like a kubelet, it does not verify the certificate.
         let arguments = ["-qfksS", "--noproxy", "*", "--max-time", "5", &url];
         eventually(async || {
@@ -70,13 +70,14 @@ pub(super) fn container_command(
     let words = list(&container["command"]);
     assert_eq!(words[0], "atelierd");
     let mut command = command_on(plane, machine, today());
-    command.args(words[1..].iter().map(text));
+    let relocated = |value: &str| match mounts.iter().find(|(path, _)| value.starts_with(*path)) {
+        Some((path, directory)) => value.replacen(*path, directory, 1),
+        None => value.to_owned(),
+    };
+    command.args(words[1..].iter().map(text).map(relocated));
     for variable in list(&container["env"]) {
-        let Some(mut value) = value_of(plane, pod, variable) else { continue };
-        if let Some((path, directory)) = mounts.iter().find(|(path, _)| value.starts_with(*path)) {
-            value = value.replacen(*path, directory, 1);
-        }
-        command.env(text(&variable["name"]), value);
+        let Some(value) = value_of(plane, pod, variable) else { continue };
+        command.env(text(&variable["name"]), relocated(&value));
     }
     command
 }
@@ -96,10 +97,11 @@ pub(super) fn command_on(
 /// Returns the directory that stands in for a volume.
 fn prepare_volume(plane: &ControlPlane, pod: &Value, name: &Value) -> String {
     let volume = named(&pod["spec"]["volumes"], name);
-    if volume["persistentVolumeClaim"]["claimName"] == "atelier-model" {
-        return Setup::default().model.display().to_string();
-    }
-    let directory = plane.file(&format!("{}-{}", name_of(pod), text(name)));
+    let directory = match volume["persistentVolumeClaim"]["claimName"].as_str() {
+        Some("atelier-model") => return Setup::default().model.display().to_string(),
+        Some(claim) => plane.file(claim),
+        None => plane.file(&format!("{}-{}", name_of(pod), text(name))),
+    };
     fs::create_dir_all(&directory).unwrap();
     let Some(secret) = volume["secret"]["secretName"].as_str() else { return directory };
     let mut files = plane.secret(secret);

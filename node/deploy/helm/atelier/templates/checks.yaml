@@ -15,6 +15,37 @@
 {{- if and $values.workers.volume.storageClass (eq $values.workers.volume.kind "emptyDir") -}}
 {{- fail "workers.volume.storageClass needs workers.volume.kind=ephemeral" -}}
 {{- end -}}
+{{- with $values.workers.volume -}}
+{{- if and .request (ne .kind "emptyDir") -}}
+{{- fail "workers.volume.request needs workers.volume.kind=emptyDir" -}}
+{{- end -}}
+{{- if and .request (gt (include "atelier.mebibytes" .request | int) (include "atelier.mebibytes" .size | int)) -}}
+{{- fail "workers.volume.request is greater than workers.volume.size" -}}
+{{- end -}}
+{{- end -}}
+{{- range $name := list "voters" "workers" -}}
+{{- $role := get $values $name -}}
+{{- range $key, $_ := include "atelier.selector" (list $ $name) | fromYaml -}}
+{{- if hasKey ($role.podLabels | default dict) $key -}}
+{{- fail (printf "%s.podLabels cannot change %s, by which the chart selects its pods" $name $key) -}}
+{{- end -}}
+{{- end -}}
+{{- $seen := dict -}}
+{{- range $role.env -}}
+{{- if hasKey $seen .name -}}
+{{- fail (printf "%s.env sets %s twice" $name .name) -}}
+{{- end -}}
+{{- $_ := set $seen .name true -}}
+{{- end -}}
+{{- range $role.extraVolumes -}}
+{{- if has .name (list "data" "config" "storage" "model" "identity") -}}
+{{- fail (printf "%s.extraVolumes: the chart has a volume named %s; choose another name" $name .name) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- if and ($values.backup).recipients (not $values.storage.url) -}}
+{{- fail "backup.recipients needs storage.url" -}}
+{{- end -}}
 {{- if gt (int $values.keda.minReplicas) (int $values.keda.maxReplicas) -}}
 {{- fail "keda.minReplicas is greater than keda.maxReplicas" -}}
 {{- end -}}
@@ -30,7 +61,18 @@
 {{- end -}}
 {{- end -}}
 
-{{- /* `lookup` finds nothing without a cluster, or if the Secret is created later. */ -}}
+{{- /* `lookup` finds nothing without a cluster, or if the object is created later. */ -}}
+{{- if ($values.restore).from -}}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace (print .Release.Name "-voter") -}}
+{{- fail "restore.from would stop the voters of this release; run `helm uninstall` first" -}}
+{{- end -}}
+{{- range untilStep 2 (add1 $values.voters.replicas | int) 1 -}}
+{{- $claim := printf "data-%s-voter-%d" $.Release.Name . -}}
+{{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim -}}
+{{- fail (printf "a restore needs empty voters; delete the claim %s first" $claim) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
 {{- $name := include "atelier.votersSecret" . -}}
 {{- with (lookup "v1" "Secret" .Release.Namespace $name).data -}}
 {{- $files := . -}}

@@ -1,4 +1,4 @@
-{{- if .Values.keda.enabled -}}
+{{- if and .Values.keda.enabled (not (.Values.restore).from) -}}
 {{- $worker := list . "worker" -}}
 {{- $keda := .Values.keda -}}
 {{- $secret := include "atelier.kedaSecret" . | quote -}}
@@ -39,7 +39,8 @@ spec:
       metadata:
         url: https://{{ .Release.Name }}.{{ .Release.Namespace }}.svc:7860/api/v1/scaling
         format: json
-        valueLocation: ephemeral_slots_needed
+        # A GJSON path that finds nothing in a stale signal. KEDA then keeps the number of workers.
+        valueLocation: '[@this].#(stale==~false).ephemeral_slots_needed'
         targetValue: {{ $keda.slotsPerWorker | default (max 1 .Values.workers.gpus) | quote }}
         # Since 2.18, KEDA ignores `ca` without the mode tls, and that mode requires a client
         # certificate. Atelier's HTTP port never asks for it.

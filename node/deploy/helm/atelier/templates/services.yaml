@@ -12,8 +12,7 @@ spec:
   ports:
     - {name: grpc, port: 7861}
 ---
-# For clients, and for workers to join through. It omits workers, which have no certificate from
-# the CA and may vanish at any time.
+# For clients, and for workers to join through. Workers accept no requests, so they have no Service.
 apiVersion: v1
 kind: Service
 metadata:
@@ -24,6 +23,9 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   selector: {{- include "atelier.selector" $voter | nindent 4 }}
   ports:
     - {name: http, port: 7860}
