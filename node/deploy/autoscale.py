@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Keeps as many ephemeral workers running on this machine as the cluster needs.
 
-    ATELIER_API_KEY=... autoscale.py --url https://node-1:7860 --ca ca.pem --max 4 -- \\
-        atelierd start --ephemeral --join https://node-1:7861,https://node-2:7861
+    export ATELIER_API_KEY=... ATELIER_WORKER_TOKEN=atw_...
+    autoscale.py --url https://node-1:7860 --url https://node-2:7860 --ca ca.pem --max 4 -- \\
+        atelierd worker
 
 It reads only /api/v1/scaling, and assumes one slot for each worker. To rent machines instead, replace
 Fleet.start and Fleet.stop.
@@ -19,8 +20,10 @@ import sys
 import time
 import urllib.request
 
-# After a worker has failed, for example because of a wrong token.
-RESTART_PAUSE_S = 30
+# A worker that exits sooner has failed to start, for example because of a wrong token or a broken GPU.
+STARTUP_S = 300
+# The pause after such a failure. It doubles each time, until a worker outlasts STARTUP_S.
+PAUSE_S_MIN, PAUSE_S_MAX = 30, 900
 
 
 class Fleet:
@@ -28,23 +31,46 @@ class Fleet:
 
     def __init__(self, command: list[str]) -> None:
         self.command = command
+        # Workers need no API key.
+        self.environment = {k: v for k, v in os.environ.items() if k != "ATELIER_API_KEY"}
         self.start_after = 0.0
+        self.pause_s = PAUSE_S_MIN
+        # When each worker that has yet to outlast STARTUP_S was started.
+        self.starting: dict[subprocess.Popen[bytes], float] = {}
         self.running: list[subprocess.Popen[bytes]] = []
         self.leaving: list[subprocess.Popen[bytes]] = []
 
     def count(self) -> int:
-        if any(worker.poll() not in (None, -signal.SIGKILL) for worker in self.running):
-            self.start_after = time.monotonic() + RESTART_PAUSE_S
+        self.back_off()
         self.running = [worker for worker in self.running if worker.poll() is None]
         self.leaving = [worker for worker in self.leaving if worker.poll() is None]
         return len(self.running)
+
+    def back_off(self) -> None:
+        """Delays further starts if workers exit soon after theirs."""
+        now = time.monotonic()
+        for worker, started in list(self.starting.items()):
+            code = worker.poll()
+            if code is None and now - started < STARTUP_S:
+                continue
+            del self.starting[worker]
+            if code is None:
+                self.pause_s = PAUSE_S_MIN
+            # SIGKILL is a reclaimed machine. Workers that fail during one pause count once.
+            elif code != -signal.SIGKILL and worker in self.running and now >= self.start_after:
+                print(f"a worker exited with {code}; pausing for {self.pause_s} s", file=sys.stderr)
+                self.start_after = now + self.pause_s
+                self.pause_s = min(2 * self.pause_s, PAUSE_S_MAX)
 
     def start(self) -> None:
         if time.monotonic() < self.start_after:
             return
         # In its own session, Ctrl-C reaches a worker once, through stop(). Twice would abort it.
-        worker = subprocess.Popen(self.command, stdout=sys.stderr, start_new_session=True)
+        worker = subprocess.Popen(
+            self.command, env=self.environment, stdout=sys.stderr, start_new_session=True
+        )
         self.running.append(worker)
+        self.starting[worker] = time.monotonic()
         print("started", worker.pid, flush=True)
 
     def stop(self) -> None:
@@ -55,21 +81,28 @@ class Fleet:
 
 
 def slots_needed(urls: list[str], context: ssl.SSLContext) -> int | None:
-    """Returns the signal from the first node that responds, or None if none does."""
+    """Returns the signal of the first node that has a current one, or None if none has."""
     key = os.environ.get("ATELIER_API_KEY")
     headers = {"Authorization": f"Bearer {key}"} if key else {}
     for url in urls:
         request = urllib.request.Request(url.rstrip("/") + "/api/v1/scaling", headers=headers)
         try:
             with urllib.request.urlopen(request, timeout=5, context=context) as response:
-                return int(json.load(response)["ephemeral_slots_needed"])
-        except (OSError, ValueError, http.client.HTTPException) as error:
+                scaling = json.load(response)
+            if not scaling.get("stale"):
+                return int(scaling["ephemeral_slots_needed"])
+            print(
+                f"the signal from {url} is stale: that node is cut off or behind", file=sys.stderr
+            )
+        except (OSError, ValueError, KeyError, http.client.HTTPException) as error:
             print(f"cannot read the scaling signal from {url}: {error}", file=sys.stderr)
     return None
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument(
         "--url", action="append", required=True, help="a voter's HTTP URL; repeat it"
     )
@@ -77,7 +110,7 @@ def main() -> None:
     parser.add_argument("--max", type=int, required=True, help="the most workers")
     parser.add_argument("--interval", type=float, default=2, help="seconds between readings")
     parser.add_argument("--cooldown", type=float, default=300, help="seconds that a surplus stays")
-    parser.add_argument("command", nargs="+", help="the command that starts one worker")
+    parser.add_argument("command", nargs="+", help="starts one worker, such as: atelierd worker")
     arguments = parser.parse_args()
     context = ssl.create_default_context(cafile=arguments.ca)
     signal.signal(signal.SIGTERM, signal.default_int_handler)

@@ -14,6 +14,7 @@ mod cancel;
 mod cards;
 mod clock;
 mod demo;
+mod deployed_workers;
 mod disk_failures;
 mod doctor;
 mod drills;

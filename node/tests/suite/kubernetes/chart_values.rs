@@ -48,7 +48,10 @@ const RENDERED: [(&str, &str); 11] = [
     ("podMonitor.enabled=true,podMonitor.labels.release=a", r#""release":"a""#),
     ("restore.from=s3://a,restore.identitySecret=b,restore.flags={--dry-run}", r#"- "--dry-run""#),
     // As after `--reuse-values` from a chart that lacked them.
-    ("userId=null,backup=null,restore=null,podMonitor=null,voters.affinity=null", "runAsUser: 1000"),
+    (
+        "userId=null,backup=null,restore=null,podMonitor=null,voters.affinity=null",
+        "runAsUser: 1000",
+    ),
 ];
 
 #[test]
