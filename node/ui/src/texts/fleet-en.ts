@@ -21,7 +21,7 @@ const WORKER_STATES: Record<WorkerState, string> = {
 };
 
 export const fleetEn = {
-  workerState: (state: WorkerState) => WORKER_STATES[state],
+  workerState: (state: WorkerState) => WORKER_STATES[state] ?? WORKER_STATES.unknown,
   workerHost: "Host",
   workerKey: "Key",
   workerClusterToken: "(cluster token)",

@@ -22,7 +22,7 @@ const WORKER_STATES: Record<WorkerState, string> = {
 };
 
 export const fleetZh: typeof fleetEn = {
-  workerState: (state) => WORKER_STATES[state],
+  workerState: (state) => WORKER_STATES[state] ?? WORKER_STATES.unknown,
   workerHost: "主机",
   workerKey: "密钥",
   workerClusterToken: "（集群令牌）",

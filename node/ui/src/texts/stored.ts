@@ -45,6 +45,7 @@ export const actions: Templates = [
     "move the vote of node {from} to node {to} in region {region}",
     "把节点 $1 的投票权移给节点 $2（区域 $3）",
   ],
+  ["create key {} with role worker", "创建工作节点密钥 $1"],
   ["create key {name} with role {}", "创建密钥 $1，角色为 $2"],
   ["revoke key {}", "吊销密钥 $1"],
   ["set anonymous access to {}", "把匿名访问权限设为 $1"],
