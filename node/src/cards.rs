@@ -58,10 +58,32 @@ fn count_with(
             |index: &u32| !matches!(driver.device_by_index(*index), Err(NvmlError::NoPermission));
         Ok::<_, NvmlError>((0..driver.device_count()?).filter(is_allowed).count())
     };
+    ask(count, timeout)
+}
+
+/// Returns the model name of a GPU, given its number or its UUID.
+pub(crate) fn name(card: String) -> Option<String> {
+    let name = move || {
+        let driver = Nvml::init()?;
+        let device = match card.parse() {
+            Ok(index) => driver.device_by_index(index),
+            Err(_) => driver.device_by_uuid(card),
+        };
+        device?.name()
+    };
+    ask(name, COUNT_TIMEOUT)
+}
+
+/// Asks the driver on another thread, since it can hang.
+fn ask<T: Send + 'static>(
+    question: impl FnOnce() -> Result<T, NvmlError> + Send + 'static,
+    timeout: Duration,
+) -> Option<T> {
     let (sender, receiver) = mpsc::channel();
-    thread::Builder::new().name("gpu-count".to_owned()).spawn(move || sender.send(count())).ok()?;
-    let counted = receiver.recv_timeout(timeout);
-    counted.inspect_err(|_| tracing::warn!("the NVIDIA driver does not respond")).ok()?.ok()
+    let thread = thread::Builder::new().name("gpu-query".to_owned());
+    thread.spawn(move || sender.send(question())).ok()?;
+    let answer = receiver.recv_timeout(timeout);
+    answer.inspect_err(|_| tracing::warn!("the NVIDIA driver does not respond")).ok()?.ok()
 }
 
 /// Looks again and again, until nobody wants to know.

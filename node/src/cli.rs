@@ -27,6 +27,8 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a node until it receives SIGTERM or SIGINT.
     Start(Box<Start>),
+    /// Generate images for a cluster, on a machine that only dials out and may vanish.
+    Worker(Box<Worker>),
     /// Recover from a permanent loss of quorum: make a stopped node the only voter.
     Recover(Recover),
     /// Restore a backup into an empty data directory. The node becomes the only voter.
@@ -127,7 +129,47 @@ pub(crate) struct Start {
     pub(crate) print_config: bool,
 }
 
-/// The flags that `start` and `plan` share.
+#[derive(Args)]
+pub(crate) struct Worker {
+    /// The token from `atelier worker token`. Prefer ATELIER_WORKER_TOKEN, which `ps` does not show.
+    // The shell splits a token that was pasted with line breaks.
+    #[arg(value_name = "TOKEN")]
+    pub(crate) token: Vec<String>,
+    /// Read the token from a file.
+    #[arg(long, value_name = "FILE", conflicts_with = "token")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// TOML configuration file. ATELIER_* variables override it, and flags override both.
+    #[arg(long, value_name = "FILE", env = "ATELIER_CONFIG", hide_env_values = true)]
+    config: Option<PathBuf>,
+    /// Directory for model files and compiled kernels (data).
+    #[arg(long, value_name = "DIR")]
+    data: Option<String>,
+    /// This worker's site. The default is that of the node it joins through (region).
+    #[arg(long, value_name = "NAME")]
+    region: Option<String>,
+    /// Listen address of the probes and metrics (listen.http).
+    #[arg(long, value_name = "ADDRESS")]
+    http: Option<String>,
+    #[command(flatten)]
+    model: ModelFlags,
+    /// Devices, with one engine each: auto, cuda:0,cuda:2 or cpu,cpu (engine.devices).
+    #[arg(long, value_name = "LIST")]
+    device: Option<String>,
+    /// Jobs at a time per engine (engine.slots).
+    #[arg(long, value_name = "N")]
+    slots: Option<String>,
+    /// Join without taking jobs, to test the connection (engine.enabled = false).
+    #[arg(long)]
+    no_engine: bool,
+    /// Log filter, such as info or debug (log).
+    #[arg(long, value_name = "FILTER")]
+    log: Option<String>,
+    /// Set any configuration key, such as log_format=json. Repeatable.
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+}
+
+/// The flags that `start`, `worker` and `plan` share.
 #[derive(Debug, Args)]
 struct ModelFlags {
     /// A diffusers or ComfyUI directory, a file, or a Hugging Face id such as
@@ -328,12 +370,37 @@ impl Start {
             ("--no-engine", "engine.enabled", &no_engine),
             ("--log", "log", &self.log),
         ];
-        let set = self.set.iter().map(|text| {
-            let (key, value) = text.split_once('=').unwrap_or((text, ""));
-            let flag = format!("--set {text}");
-            Setting { flag, key: key.to_owned(), value: value.to_owned() }
-        });
+        let set = self.set.iter().map(|text| set_flag(text));
         flags.into_iter().filter_map(setting).chain(self.model.settings()).chain(set).collect()
+    }
+}
+
+impl Worker {
+    /// Gathers file, environment and flags.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub(crate) fn sources(&self) -> Result<Sources> {
+        let no_engine = self.no_engine.then(|| "false".to_owned());
+        let flags = [
+            ("--data", "data", &self.data),
+            ("--region", "region", &self.region),
+            ("--http", "listen.http", &self.http),
+            ("--device", "engine.devices", &self.device),
+            ("--slots", "engine.slots", &self.slots),
+            ("--no-engine", "engine.enabled", &no_engine),
+            ("--log", "log", &self.log),
+        ];
+        let flags = flags.into_iter().filter_map(setting).chain(self.model.settings());
+        let set = self.set.iter().map(|text| set_flag(text));
+        sources(self.config.as_deref(), flags.chain(set).collect())
+    }
+}
+
+impl std::fmt::Debug for Worker {
+    /// Omits the token.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Worker").finish_non_exhaustive()
     }
 }
 
@@ -385,6 +452,11 @@ impl PathFlags {
 
 fn setting((flag, key, value): (&str, &str, &Option<String>)) -> Option<Setting> {
     value.clone().map(|value| Setting { flag: flag.to_owned(), key: key.to_owned(), value })
+}
+
+fn set_flag(text: &str) -> Setting {
+    let (key, value) = text.split_once('=').unwrap_or((text, ""));
+    Setting { flag: format!("--set {text}"), key: key.to_owned(), value: value.to_owned() }
 }
 
 fn hub_id(text: &str) -> Result<HubId, &'static str> {

@@ -14,7 +14,7 @@ use atelier_peer::config::{
 use atelier_peer::peer::Place;
 use tokio::process::Command;
 
-use crate::{frames, hub};
+use crate::{frames, hub, worker_token};
 
 /// Where NVIDIA's driver has a directory for each card.
 const DRIVER: &str = "proc/driver/nvidia/gpus";
@@ -22,6 +22,9 @@ const DRIVER: &str = "proc/driver/nvidia/gpus";
 const MODPROBE: &str = "usr/bin/nvidia-modprobe";
 /// What CUDA, and whoever starts this peer, names the cards in that a process may use.
 const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
+/// The variables that an engine does not inherit.
+const SECRETS: [&str; 3] =
+    [worker_token::VARIABLE, "ATELIER_CLUSTER_TOKEN", "ATELIER_CLUSTER_TOKEN_SECONDARY"];
 
 /// Finds a place for each engine that a configuration asks for; a peer that never draws has none.
 ///
@@ -164,6 +167,9 @@ fn place(
             command.args(["--text-encoder", text_encoder.as_str()]);
         }
         command.envs(caches.clone());
+        for secret in SECRETS {
+            command.env_remove(secret);
+        }
         frames::defer_preload(command.as_std_mut());
         if let Some(card) = card.clone().transpose()? {
             // In this order the numbers are those of the driver, of its library and of `nvidia-smi`.

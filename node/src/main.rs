@@ -27,13 +27,17 @@ mod self_test;
 mod startup;
 mod traces;
 mod verify;
+mod worker_token;
 
 use anyhow::{Context, Result};
 use atelier_diffusion::LoadSettings;
 use atelier_peer::config::{Config, Faults, Sources};
-use atelier_peer::peer::{Instruments, RunError, Signals, claim_directory, run};
+use atelier_peer::peer::{
+    Instruments, RunError, Signals, WorkerSetup, claim_directory, run, run_worker,
+};
+use atelier_proto::worker_token::WorkerToken;
 use clap::Parser;
-use cli::{Cli, Command, Engine, Start};
+use cli::{Cli, Command, Engine, Start, Worker};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::stderr;
 use std::process::ExitCode;
@@ -51,8 +55,9 @@ const USAGE: u8 = 2;
 const INTERRUPTED: u8 = 130;
 
 fn main() -> ExitCode {
-    let ended = match Cli::parse().command {
+    let ended = match parse().command {
         Command::Start(arguments) => start(&arguments),
+        Command::Worker(arguments) => worker(&arguments),
         Command::Recover(arguments) => recover::run(&arguments),
         Command::Restore(arguments) => restore::run(&arguments),
         Command::Verify(arguments) => verify::run(&arguments, false),
@@ -65,8 +70,20 @@ fn main() -> ExitCode {
         Command::Man { to } => manual::man(to.as_deref()),
     };
     ended.unwrap_or_else(|error| {
-        eprintln!("error: {error:#}");
+        eprintln!("error: {}", worker_token::hidden(&format!("{error:#}")));
         ExitCode::FAILURE
+    })
+}
+
+/// Reads the command line. An error does not repeat a worker token that is in the wrong place.
+fn parse() -> Cli {
+    Cli::try_parse().unwrap_or_else(|error| {
+        let (text, hidden) = (error.to_string(), worker_token::hidden(&error.to_string()));
+        if text == hidden {
+            error.exit();
+        }
+        eprint!("{hidden}");
+        std::process::exit(USAGE.into())
     })
 }
 
@@ -74,20 +91,43 @@ fn start(arguments: &Start) -> Result<ExitCode> {
     let sources = arguments.sources()?;
     // Otherwise each engine would fail to load, and a rollout would blame the model version.
     if let Err(fault) = atelier_diffusion::check_isa_limit() {
-        eprintln!("error: {fault}");
-        return Ok(ExitCode::from(USAGE));
+        return Ok(misused(&fault));
     }
     if arguments.print_config {
         return Ok(print_config(&sources));
     }
-    let mut config = match Config::load_for_start(&sources) {
-        Ok(config) => config,
-        Err(faults) => return Ok(misconfigured(&faults)),
+    match Config::load_for_start(&sources) {
+        Ok(config) => serve(config, None),
+        Err(faults) => Ok(misconfigured(&faults)),
+    }
+}
+
+fn worker(arguments: &Worker) -> Result<ExitCode> {
+    let token = match worker_token::read(arguments, std::env::var_os(worker_token::VARIABLE)) {
+        Ok(token) => token,
+        Err(error) => return Ok(misused(&error)),
     };
+    if let Err(fault) = atelier_diffusion::check_isa_limit() {
+        return Ok(misused(&fault));
+    }
+    match Config::load_for_worker(&arguments.sources()?) {
+        Ok(config) => serve(config, Some(token)),
+        Err(faults) => Ok(misconfigured(&faults)),
+    }
+}
+
+/// Runs a node or a worker until it ends.
+fn serve(mut config: Config, token: Option<WorkerToken>) -> Result<ExitCode> {
     let _directory = claim_directory(&mut config)?;
     let log = logging::start(&config)?;
     allow_open_files();
     let places = devices::places(&config)?;
+    let worker = config.ephemeral.then(|| {
+        let (mut setup, gpu) =
+            (WorkerSetup::default(), places.iter().find_map(|it| it.card.clone()));
+        (setup.token, setup.gpu) = (token, gpu.and_then(cards::name).unwrap_or_default());
+        setup
+    });
     let runtime = tokio::runtime::Runtime::new().context("cannot start threads")?;
     let ended = runtime.block_on(async {
         // Before anything that takes long: a signal must never find the default handler.
@@ -97,7 +137,10 @@ fn start(arguments: &Start) -> Result<ExitCode> {
             traces: collector.as_ref().map(traces::Collector::traces),
             cards: Some(cards::start()),
         };
-        let ended = run(config, signals, places, instruments).await;
+        let ended = match worker {
+            Some(setup) => run_worker(config, setup, signals, places, instruments).await,
+            None => run(config, signals, places, instruments).await,
+        };
         if matches!(ended, Err(RunError::Impatient)) {
             return Ok(ExitCode::from(INTERRUPTED));
         }
@@ -137,8 +180,14 @@ fn allow_open_files() {
     }
 }
 
+fn misused(error: &dyn std::fmt::Display) -> ExitCode {
+    eprintln!("error: {}", worker_token::hidden(&format!("{error:#}")));
+    ExitCode::from(USAGE)
+}
+
 /// Tells what is wrong with a configuration.
 fn misconfigured(faults: &Faults) -> ExitCode {
+    let faults = worker_token::hidden(&faults.to_string());
     eprintln!("error: {faults}\nhint: `atelierd start --print-config` explains every key");
     ExitCode::from(USAGE)
 }

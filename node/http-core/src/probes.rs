@@ -38,16 +38,17 @@ pub struct Probes {
     pub started: Arc<AtomicBool>,
 }
 
-/// The probes, and the gateway's reasons for not being ready.
+/// What the handlers ask, of a node or of an ephemeral worker.
 #[derive(Clone)]
 struct Readiness {
-    probes: Probes,
-    of_gateway: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
+    reasons: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
+    render: Arc<dyn Fn(bool) -> String + Send + Sync>,
+    started: Arc<AtomicBool>,
 }
 
 impl Readiness {
     fn reasons(&self) -> Vec<String> {
-        [self.probes.health.reasons(), (self.of_gateway)()].concat()
+        (self.reasons)()
     }
 }
 
@@ -63,7 +64,25 @@ pub fn router(
     probes: Probes,
     of_gateway: impl Fn() -> Vec<String> + Send + Sync + 'static,
 ) -> Router {
-    routes::router(declared()).with_state(Readiness { probes, of_gateway: Arc::new(of_gateway) })
+    let (health, started) = (probes.health.clone(), probes.started.clone());
+    let render = move |ready| {
+        let view = probes.view.borrow().clone();
+        let raft = probes.health.raft.borrow().clone();
+        let now_ms = probes.clock.wall_ms();
+        probes.metrics.render(&Observed { state: &view.state, raft: &raft, ready, now_ms })
+    };
+    probe_router(move || [health.reasons(), of_gateway()].concat(), render, started)
+}
+
+/// Makes the router of the probes for any process. `reasons` returns why it is not ready, `render`
+/// writes its metrics given whether it is, and `started` turns true with its first readiness.
+pub fn probe_router(
+    reasons: impl Fn() -> Vec<String> + Send + Sync + 'static,
+    render: impl Fn(bool) -> String + Send + Sync + 'static,
+    started: Arc<AtomicBool>,
+) -> Router {
+    let (reasons, render) = (Arc::new(reasons), Arc::new(render));
+    routes::router(declared()).with_state(Readiness { reasons, render, started })
 }
 
 /// Describes the routes of [`router`] and of [`entrance::router`].
@@ -120,7 +139,7 @@ async fn readiness(State(node): State<Readiness>) -> Response {
 /// Whether the peer was ready once: a slow load of the model is no reason to restart it.
 async fn startup(State(node): State<Readiness>) -> Response {
     let reasons = node.reasons();
-    let started = node.probes.started.load(Ordering::Relaxed) || reasons.is_empty();
+    let started = node.started.load(Ordering::Relaxed) || reasons.is_empty();
     let reasons = if started { Vec::new() } else { reasons };
     answer(ok_if(started), &json!({ "started": started, "reasons": reasons }))
 }
@@ -137,15 +156,9 @@ async fn health(State(node): State<Readiness>) -> Response {
 
 async fn metrics(State(node): State<Readiness>, headers: HeaderMap) -> Response {
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
-    let (ready, probes) = (node.reasons().is_empty(), node.probes);
-    let view = probes.view.borrow().clone();
-    let raft = probes.health.raft.borrow().clone();
-    let now_ms = probes.clock.wall_ms();
+    let ready = node.reasons().is_empty();
     // A scrape walks every job; on a thread of its own it holds up nobody.
-    let rendered = tasks::blocking(move || {
-        let (state, raft) = (&view.state, &raft);
-        probes.metrics.render(&Observed { state, raft, ready, now_ms })
-    });
+    let rendered = tasks::blocking(move || (node.render)(ready));
     match rendered.await {
         Ok(text) => {
             let (media_type, text) = exposition::negotiate(accept, text);

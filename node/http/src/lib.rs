@@ -31,7 +31,7 @@ mod web_ui;
 pub use access::authorize_grpc;
 pub use atelier_http_compat::Inference;
 pub use atelier_http_core::cors::AllowedOrigins;
-pub use atelier_http_core::probes::Probes;
+pub use atelier_http_core::probes::{Probes, probe_router};
 pub use atelier_http_core::request_budget::{Intake, Senders, arriving};
 pub use atelier_http_core::{HttpState, TrustedProxies};
 pub use connections::{Bounds, Quiet, Seat, serve};

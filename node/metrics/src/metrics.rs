@@ -7,6 +7,7 @@
 mod archive;
 mod attempts;
 mod backups;
+mod engines_only;
 mod fleet;
 mod gpu;
 mod inventory;

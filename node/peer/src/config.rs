@@ -480,6 +480,10 @@ impl Config {
     /// Every setting as `key=value`, on one line, for the log.
     #[must_use]
     pub fn effective(&self) -> String {
+        self.describe(fields::all())
+    }
+
+    fn describe(&self, fields: impl Iterator<Item = &'static fields::Field>) -> String {
         let value = |field: &fields::Field| match field.key {
             // Whoever reads the log must not be able to join.
             key if self.has_secret(key) => "(secret)".to_owned(),
@@ -487,7 +491,7 @@ impl Config {
             "engine.command" if !self.engine.upstream.command.is_empty() => "(set)".to_owned(),
             _ => (field.get)(self),
         };
-        let settings = fields::all().map(|field| format!("{}={}", field.key, value(field)));
+        let settings = fields.map(|field| format!("{}={}", field.key, value(field)));
         settings.collect::<Vec<_>>().join(" ")
     }
 
@@ -567,9 +571,8 @@ impl Config {
             let expected = "false because witness is true: a witness runs no engine";
             fault("engine.enabled", expected, "true".to_owned());
         }
-        let joins = self.join || !self.join_through.is_empty() || self.ephemeral;
         let uses_active_version =
-            self.engine.paths().next().is_none() && (joins || self.has_stored_model());
+            self.engine.paths().next().is_none() && (self.joins() || self.has_stored_model());
         if self.engine.generates_images() && !self.engine.names_a_model() && !uses_active_version {
             let expected = "a directory, file or hub id (or all of engine.transformer, engine.text_encoder_file \
                             and engine.vae; or engine.enabled = false for a node that only votes)";
@@ -584,8 +587,8 @@ impl Config {
             fault("engine.devices", &expected, devices.text());
         }
         let is_wildcard = ["//0.0.0.0:", "//[::]:"].iter().any(|it| self.advertised().contains(it));
-        // An ephemeral worker finds its own address.
-        if is_wildcard && !(self.ephemeral && self.listen.advertise.is_empty()) {
+        // Nothing dials an ephemeral worker.
+        if is_wildcard && !self.ephemeral {
             let (why, got) = match self.listen.advertise.as_str() {
                 "" => ("because listen.grpc is a wildcard address", "nothing"),
                 given => ("not a wildcard address", given),
@@ -659,7 +662,7 @@ impl Config {
         if !key && (certificate || ca) {
             missing("tls.key", "the private key of tls.certificate");
         }
-        let has_others = self.peers.len() > 1 || self.join || !self.join_through.is_empty();
+        let has_others = self.peers.len() > 1 || self.joins();
         if certificate && !ca && has_others {
             let expected = "the CA certificate, which nodes need to verify each other";
             missing("tls.ca", expected);

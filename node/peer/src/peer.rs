@@ -19,7 +19,6 @@ mod bootstrap;
 mod certificates;
 mod credential_dial;
 mod environment;
-mod ephemeral;
 mod expiry;
 mod first_start;
 mod gateway;
@@ -38,12 +37,13 @@ mod storage;
 mod succession;
 mod upstream;
 mod votes;
+mod worker;
+mod worker_directory;
 
 #[doc(hidden)]
 pub use crate::legacy::in_peer::grpc_server;
 pub use bootstrap::OriginError;
 pub use environment::{Instruments, Outside};
-pub use ephemeral::claim_directory;
 pub use liveness_probe::{Others, majority_beside, others_of_survivor, running_cluster};
 pub use overrides::Overrides;
 #[doc(hidden)]
@@ -51,6 +51,8 @@ pub use restore::restore;
 pub use restore::{replace_keys, restore_all};
 pub use run::{Place, RunError, Signals, run};
 pub use serve::Listeners;
+pub use worker::{WorkerSetup, run_worker};
+pub use worker_directory::claim_directory;
 
 use crate::config::{Config, Shutdown};
 use atelier_api::{JobNotifier, Leader as WayToLeader};
@@ -168,8 +170,6 @@ pub struct Peer {
     /// Leader loops, collector and observer.
     loops: Vec<Task>,
     proposer: Task,
-    /// `None` on a permanent node.
-    departure: Option<ephemeral::Departure>,
 }
 
 /// A task, the token that ends it, and its name for the log.
@@ -206,7 +206,8 @@ impl Peer {
     /// [`Peer::routes`] alone, and Raft runs on the threads of whoever starts it.
     ///
     /// # Errors
-    /// As the variants of [`StartError`] say.
+    /// As the variants of [`StartError`] say. An ephemeral worker is no peer, and is refused:
+    /// [`run`] starts one.
     pub async fn start(
         config: &Config,
         outside: Outside,
@@ -242,12 +243,10 @@ impl Peer {
         loops.push(shared.start_first_start(config, &outside, proposer.clone(), forming));
         loops.push(shared.start_vote_keeper(config, &outside, &raft, proposer.clone()));
         loops.push(shared.start_expiry(&outside, &raft, proposer.clone()));
-        let departure = shared.departure(config, &outside, proposer.clone());
         let (given_up, given_up_seen) = watch::channel(None);
         loops.push(shared.start_standing(config, &outside, &raft, given_up));
         let archiver = shared.archiver(&config.cluster, &outside, proposer.clone());
-        let archives = archiver.clone().filter(|_| !config.ephemeral);
-        loops.extend(archives.map(|it| Task::spawn("archiver", |stop| it.run(stop))));
+        loops.extend(archiver.clone().map(|it| Task::spawn("archiver", |stop| it.run(stop))));
         let (upkeep, leaves) = (Arc::new(raft.clone()), [&leaving, &closing]);
         let gateway = shared.gateway(config, &outside, proposer, leaves, upkeep, archiver);
         let gateway = Arc::new(gateway.with_mute(mute));
@@ -286,7 +285,6 @@ impl Peer {
             supervisor,
             loops,
             proposer: proposer_task,
-            departure,
         })
     }
 
@@ -525,7 +523,7 @@ impl Shared {
         ];
         if let Some(tls) = outside.tls.clone() {
             loops.push(certificates::start(
-                config,
+                Some(config.advertised()),
                 tls,
                 self.metrics.clone(),
                 outside.clock.clone(),
@@ -586,7 +584,6 @@ impl Shared {
             others: bootstrap::others_of(config),
             promote: config.promote,
             store: outside.store.clone(),
-            is_ephemeral: config.ephemeral,
             admitted: self.admitted.clone(),
             given_up,
         })

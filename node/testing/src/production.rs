@@ -18,6 +18,8 @@ use tempfile::TempDir;
 /// A wait that takes longer has hung. A full-size model raises it.
 static WAIT_MAX_S: AtomicU64 = AtomicU64::new(240);
 
+const LOOPBACK: &str = "127.0.0.1";
+
 /// The model of a cluster.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -86,6 +88,8 @@ impl Ran {
 /// Dropping it kills the processes and deletes the files. Its methods panic when they fail.
 pub struct Production {
     nodes: BTreeMap<u64, Process>,
+    /// The IP address of all nodes.
+    host: String,
     /// The HTTP port of each node. Its gRPC port is the next.
     ports: Vec<u16>,
     /// `None` if no voter has an engine.
@@ -124,13 +128,13 @@ impl Production {
     #[must_use]
     pub fn start_from(model: Model, programs: Option<PathBuf>) -> Option<Production> {
         let dim = model.dim;
-        let cluster = Production::found(Some(model), programs)?;
+        let cluster = Production::found(LOOPBACK, Some(model), programs)?;
         cluster.write("ink.safetensors", lora("layers", dim, 0.02));
         cluster.cli(&["lora", "add", Self::LORA, "ink.safetensors"]).ok();
         Some(cluster)
     }
 
-    fn found(model: Option<Model>, programs: Option<PathBuf>) -> Option<Production> {
+    fn found(host: &str, model: Option<Model>, programs: Option<PathBuf>) -> Option<Production> {
         let (minio, directory) = (Minio::start()?, tempfile::tempdir().expect("a directory"));
         let identity = directory.path().join("backup.key");
         if Command::new("age-keygen").arg("-o").arg(&identity).output().is_err() {
@@ -140,8 +144,18 @@ impl Production {
         let recipient = Ran::of(Command::new("age-keygen").arg("-y").arg(&identity)).ok();
         let (nodes, ports, (admin_key, app_key)) =
             (BTreeMap::new(), port_pairs(), Default::default());
-        let mut cluster =
-            Production { nodes, ports, model, programs, admin_key, app_key, minio, directory };
+        let host = host.to_owned();
+        let mut cluster = Production {
+            nodes,
+            host,
+            ports,
+            model,
+            programs,
+            admin_key,
+            app_key,
+            minio,
+            directory,
+        };
         cluster.init(recipient.trim());
         cluster.start_all();
         cluster.app_key = cluster.cli(&["key", "create", "app", "--role", "generate"]).key();
@@ -187,13 +201,13 @@ impl Production {
     /// Returns a node's HTTP URL.
     #[must_use]
     pub fn url(&self, node: u64) -> String {
-        format!("https://127.0.0.1:{}", self.ports[node as usize - 1])
+        format!("https://{}:{}", self.host, self.ports[node as usize - 1])
     }
 
     /// Returns a node's gRPC URL.
     #[must_use]
     pub fn grpc(&self, node: u64) -> String {
-        format!("https://127.0.0.1:{}", self.ports[node as usize - 1] + 1)
+        format!("https://{}:{}", self.host, self.ports[node as usize - 1] + 1)
     }
 
     /// Starts all nodes with the model, and waits until they are ready.

@@ -1,12 +1,43 @@
-//! What an ephemeral worker's configuration may say, and what it takes from the cluster.
+//! What an ephemeral worker's configuration may say, and which keys it uses.
 
-use super::{Config, fields};
-use atelier_proto::peer::v1::JoinReply;
+use super::{Config, Faults, Sources, fields, sources};
+
+/// The beginnings of the keys that every worker uses.
+const WORKER_KEYS: [&str; 8] =
+    ["data", "ephemeral", "region", "log", "otlp_endpoint", "listen.http", "tls.", "engine."];
+/// The beginnings of those that it also uses without a worker token.
+const JOIN_KEYS: [&str; 2] = ["cluster", "join"];
 
 impl Config {
-    /// Whether this node's TLS identity derives from its token instead of files.
-    pub(crate) fn has_token_tls(&self) -> bool {
-        self.ephemeral && self.joins_with_tls && !self.tls.are_named()
+    /// Like [`Config::load`], for a worker that has a worker token: `ephemeral` is true, and
+    /// `join_through` is not needed.
+    ///
+    /// # Errors
+    /// As [`Config::load`].
+    pub fn load_for_worker(sources: &Sources) -> Result<Config, Faults> {
+        let mut config = Config::default();
+        let mut faults = sources::apply_all(&mut config, sources);
+        config.ephemeral = true;
+        config.check_relations(&mut faults);
+        faults.retain(|fault| fault.key != "join_through" || !fault.origin.is_empty());
+        if faults.is_empty() { Ok(config) } else { Err(Faults(faults)) }
+    }
+
+    /// Returns the settings that a worker uses, as [`Config::effective`] does, and the other keys
+    /// that are not at their defaults.
+    pub(crate) fn of_worker(&self, has_worker_token: bool) -> (String, Vec<&'static str>) {
+        let join_keys = JOIN_KEYS.iter().filter(|_| !has_worker_token);
+        let keys = Vec::from_iter(WORKER_KEYS.iter().chain(join_keys));
+        let (used, unused): (Vec<_>, Vec<_>) =
+            fields::all().partition(|field| keys.iter().any(|key| field.key.starts_with(**key)));
+        let defaults = Config::default();
+        let set = unused.into_iter().filter(|field| (field.get)(self) != (field.get)(&defaults));
+        (self.describe(used.into_iter()), set.map(|field| field.key).collect())
+    }
+
+    /// Whether this process enters a cluster that exists.
+    pub(super) fn joins(&self) -> bool {
+        self.join || !self.join_through.is_empty() || self.ephemeral
     }
 
     /// Returns `join_through` with the scheme that it was given with.
@@ -14,30 +45,6 @@ impl Config {
         match self.joins_with_tls {
             true => self.join_through.replace("http://", "https://"),
             false => self.join_through.clone(),
-        }
-    }
-
-    /// Takes the id and the cluster's name. An ephemeral worker also takes the timers and the number
-    /// of copies, which every node must share.
-    pub(crate) fn adopt(&mut self, reply: JoinReply) {
-        (self.node, self.cluster) = (reply.node, reply.cluster);
-        if !self.ephemeral {
-            return;
-        }
-        let shared = reply.shared_config;
-        let is_adopted = |key: &str| key.starts_with("raft.") || key.starts_with("jobs.");
-        for field in fields::all().filter(|field| is_adopted(field.key)) {
-            let own = (field.get)(self);
-            if let Some(value) = shared.get(field.key).filter(|value| **value != own) {
-                let is_set = (field.set)(self, value);
-                tracing::info!(
-                    key = field.key,
-                    own,
-                    value,
-                    is_set,
-                    "taking a value from the cluster"
-                );
-            }
         }
     }
 
@@ -69,5 +76,35 @@ impl Config {
                 "a value".to_owned(),
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(text: &str) -> Sources {
+        Sources { file: Some(("worker.toml".to_owned(), text.to_owned())), ..Sources::default() }
+    }
+
+    #[test]
+    fn a_worker_needs_no_key_and_refuses_those_of_members() {
+        let environment = vec![("ATELIER_WORKER_TOKEN".to_owned(), "atw_x".to_owned())];
+        let config = Config::load_for_worker(&Sources { environment, ..Sources::default() });
+        assert_eq!(config.expect("nothing is needed").of_worker(true).1, [""; 0]);
+        let faults = Config::load_for_worker(&file("node = 4\npromote = true")).expect_err("no");
+        assert_eq!(Vec::from_iter(faults.0.iter().map(|it| &it.key)), ["node", "promote"]);
+    }
+
+    #[test]
+    fn keys_without_effect_are_listed() {
+        let text = "ephemeral = true\njoin_through = 'https://a:1,https://b:1'\n\
+                    cluster_token = '0123456789abcdef'\nlog_files = 3\nengine.slots = 2\n\
+                    listen.grpc = '0.0.0.0:7861'\nstorage.url = 's3://bucket/a'";
+        let config = Config::load_for_start(&file(text)).expect("release 0.2.0 accepted it");
+        let (used, unused) = config.of_worker(false);
+        assert!(used.contains("engine.slots=2") && !used.contains("0123456789abcdef"), "{used}");
+        assert_eq!(unused, ["listen.grpc", "storage.url"]);
+        assert_eq!(config.of_worker(true).1[..2], ["join_through", "cluster_token"]);
     }
 }

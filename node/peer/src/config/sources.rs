@@ -25,6 +25,7 @@ const FOREIGN: &[&str] = &[
     "ATELIER_REGION",
     "ATELIER_TIMEOUT",
     "ATELIER_URL",
+    "ATELIER_WORKER_TOKEN",
 ];
 /// The keys whose values are never shown.
 pub(super) const SECRETS: [&str; 2] = ["cluster_token", "cluster_token_secondary"];

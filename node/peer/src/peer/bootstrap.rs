@@ -149,6 +149,7 @@ pub enum OriginError {
 /// [`StartError::Store`] when the directory cannot be read, [`StartError::Origin`] when this peer must not, or cannot, take
 /// part.
 pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config, StartError> {
+    check_permanent(config)?;
     let mut config = config.clone();
     let store = outside.store.clone();
     let read = move || (identity::stored(store.as_ref()), identity::successor(store.as_ref()));
@@ -199,7 +200,7 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
             check_model(&config)?;
             let reply = join(&lines, &config, outside).await?;
             tracing::info!(node = reply.node, cluster = reply.cluster, "joined the cluster");
-            config.adopt(reply);
+            (config.node, config.cluster) = (reply.node, reply.cluster);
         }
         None if config.node == 0 && config.is_single_node() => {
             config.node = SINGLE_NODE;
@@ -216,6 +217,15 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
         }
     }
     Ok(config)
+}
+
+fn check_permanent(config: &Config) -> Result<(), OriginError> {
+    if !config.ephemeral {
+        return Ok(());
+    }
+    let reason = "an ephemeral worker is not a Raft member, so `Peer::start` cannot start it; call \
+                  `atelier_peer::peer::run` instead";
+    Err(OriginError::NotLetIn { through: config.join_url(), reason: reason.to_owned() })
 }
 
 /// Notes in the directory that its lineage was given up: who said so may be down at the next start, and an old majority would
@@ -242,12 +252,10 @@ pub(super) fn check_founders(config: &Config) -> Result<(), OriginError> {
     }
 }
 
-/// Where the others of a configuration are dialled. An ephemeral worker may be removed before it has
-/// received the members, so it counts the node that it joins through.
+/// Where the others of a configuration are dialled.
 pub(super) fn others_of(config: &Config) -> Vec<String> {
     let others = config.peers.iter().filter(|peer| peer.id != config.node);
-    let through = config.ephemeral.then(|| config.join_through.clone());
-    others.map(|peer| peer.address.clone()).chain(through).collect()
+    others.map(|peer| peer.address.clone()).collect()
 }
 
 /// Refuses to begin a lineage beside the living majority that it was to replace: that would end, and what it accepted since
@@ -347,7 +355,7 @@ pub(super) async fn greet(
 }
 
 /// Refuses to become a member whose engine cannot start.
-fn check_model(config: &Config) -> Result<(), OriginError> {
+pub(super) fn check_model(config: &Config) -> Result<(), OriginError> {
     match config.engine.missing_path().filter(|_| config.engine.enabled) {
         Some(path) => Err(OriginError::NoModel { path: path.to_owned() }),
         None => Ok(()),
@@ -355,26 +363,22 @@ fn check_model(config: &Config) -> Result<(), OriginError> {
 }
 
 /// Refuses to join another cluster than the one that was named. One that does not say who it is is asked by [`join`].
-async fn check_name(lines: &Lines, config: &Config) -> Result<(), OriginError> {
+pub(super) async fn check_name(lines: &Lines, config: &Config) -> Result<(), OriginError> {
     if config.cluster == Config::default().cluster {
         return Ok(());
     }
-    let through = config.join_through.clone();
-    let Ok(mut peer) = lines.peer(&through, Purpose::Control) else { return Ok(()) };
-    let cluster = config.cluster.clone();
-    let request = Request::new(wire::GreetRequest { cluster, node: config.node });
-    let greeted = tokio::time::timeout(GREET_MAX, peer.greet(request)).await;
-    match greeted.map(|greeted| greeted.map(|reply| reply.into_inner().cluster)) {
-        Ok(Ok(other)) if base_of(&other) != base_of(&config.cluster) => {
-            let own = &config.cluster;
-            let reason = format!(
-                "that node belongs to cluster `{other}`, but this one is configured for \
-                 `{own}`; remove the `cluster` key, or join through a node of `{own}`"
-            );
-            Err(OriginError::NotLetIn { through, reason })
-        }
-        _ => Ok(()),
-    }
+    let addresses = Vec::from_iter(config.join_through.split(',').map(str::to_owned));
+    let own = &config.cluster;
+    let mut greeted = greet(lines, own, config.node, &addresses).await.into_iter();
+    let Some(other) = greeted.find(|it| base_of(&it.cluster) != base_of(own)) else {
+        return Ok(());
+    };
+    let reason = format!(
+        "that node belongs to cluster `{}`, but this one is configured for `{own}`; remove the \
+         `cluster` key, or join through a node of `{own}`",
+        other.cluster
+    );
+    Err(OriginError::NotLetIn { through: config.join_url(), reason })
 }
 
 async fn join(
@@ -385,11 +389,10 @@ async fn join(
     let through = config.join_url();
     tracing::info!(through, "joining the cluster");
     let mut reason = "it was not asked".to_owned();
-    let request = join_request(config, outside);
+    let (token, address) = (config.cluster_token.clone(), config.advertised());
+    let request =
+        wire::JoinRequest { token, address, features: outside.features, ..Default::default() };
     for _ in 0..JOIN_ATTEMPTS {
-        if let Some(reason) = rejects_token(config, outside).await {
-            return Err(OriginError::NotLetIn { through, reason });
-        }
         let mut request = Request::new(request.clone());
         request.set_timeout(JOIN_MAX);
         let asked = match lines.peer(&config.join_through, Purpose::Control) {
@@ -410,25 +413,6 @@ async fn join(
         outside.clock.sleep(JOIN_PAUSE).await;
     }
     Err(OriginError::NotLetIn { through, reason })
-}
-
-fn join_request(config: &Config, outside: &Outside) -> wire::JoinRequest {
-    let mut address = config.advertised();
-    let ephemeral = config.ephemeral.then(|| {
-        let mut nonce = [0; 8];
-        outside.entropy.fill(&mut nonce);
-        let (address, region) = (std::mem::take(&mut address), config.region.clone());
-        wire::JoinFleet { address, region, nonce: u64::from_be_bytes(nonce) }
-    });
-    let (token, features) = (config.cluster_token.clone(), outside.features);
-    wire::JoinRequest { token, address, features, ephemeral }
-}
-
-/// Returns why a handshake with the token's identity fails, which a call would report only as a
-/// transport error.
-async fn rejects_token(config: &Config, outside: &Outside) -> Option<String> {
-    let tls = outside.tls.as_ref().filter(|_| config.has_token_tls())?;
-    tokio::time::timeout(JOIN_MAX, tls.rejects(&config.join_through)).await.ok()?
 }
 
 /// Why it was not let in. Whoever does not speak gRPC is perhaps a peer's other port, or no peer.

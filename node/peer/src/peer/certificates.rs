@@ -1,7 +1,6 @@
 //! Reloads renewed certificates, logs when the one in use cannot work, and reports their expiry.
 
 use super::Task;
-use crate::config::Config;
 use atelier_metrics::metrics::Metrics;
 use atelier_net::tls::Tls;
 use atelier_ports::Clock;
@@ -12,18 +11,18 @@ use std::time::Duration;
 /// Between two looks at the files, which are small: soon enough for whoever renews them and wants to see it.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
+/// `address` is the one that the node advertises; a worker has none.
 pub(super) fn start(
-    config: &Config,
+    address: Option<String>,
     tls: Arc<Tls>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
 ) -> Task {
-    let address = Arc::<str>::from(config.advertised());
     Task::spawn("certificates", |stop| async move {
         let mut logged = Vec::new();
         loop {
             metrics.certificates_end(&tls.endings());
-            let defects = tls.defects_at(&address);
+            let defects = address.as_deref().map(|it| tls.defects_at(it)).unwrap_or_default();
             for error in defects.iter().filter(|defect| !logged.contains(*defect)) {
                 tracing::warn!(%error, "other nodes or clients will reject this node's certificate");
             }
@@ -33,7 +32,7 @@ pub(super) fn start(
                 () = clock.sleep(LOOK_EVERY) => {}
             }
             let (tls, address) = (tls.clone(), address.clone());
-            if let Err(error) = tasks::blocking(move || tls.renew_at(Some(&address))).await {
+            if let Err(error) = tasks::blocking(move || tls.renew_at(address.as_deref())).await {
                 tracing::error!(%error, "certificates cannot be looked at");
             }
         }

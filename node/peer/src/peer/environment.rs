@@ -95,10 +95,7 @@ impl Outside {
         let (data, own) = (config.data.clone(), config.clone());
         let opened = tasks::blocking(move || {
             let blobs = super::storage::open(own.storage.as_ref())?;
-            let tls = match own.has_token_tls() {
-                true => Some(Tls::of_tokens(&own.tokens())),
-                false => Tls::open_with_tokens(&own.tls, &own.tokens())?,
-            };
+            let tls = Tls::open_with_tokens(&own.tls, &own.tokens())?;
             check_whole(&data)?;
             let store = SledStore::open(&data)?;
             let shelf = DirectoryShelf::open(data.join("artifacts"))?;

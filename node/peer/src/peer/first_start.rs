@@ -85,7 +85,7 @@ impl Shared {
             has_token: !config.cluster_token.is_empty(),
             is_exposed: config.is_exposed() && outside.files.is_some(),
             has_engine: outside.engine.is_some(),
-            storage: outside.blobs.as_ref().filter(|_| !config.ephemeral).map(|store| {
+            storage: outside.blobs.as_ref().map(|store| {
                 let encryption = config.backup.recipients.fingerprint();
                 let encryption = config.backs_up_to_storage().then_some(encryption);
                 StorageReport::new(store.location().to_owned(), encryption)

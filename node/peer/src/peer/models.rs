@@ -13,7 +13,7 @@ use atelier_state::NodeId;
 use std::sync::Arc;
 
 /// The folder of the data directory that holds model files and LoRAs.
-const FOLDER: &str = "models";
+pub(super) const FOLDER: &str = "models";
 
 /// Creates the store; `None` in a world without files.
 pub(super) fn open(

@@ -106,6 +106,6 @@ impl Observer {
 }
 
 /// The reasons without their numbers.
-fn kinds(reasons: &[String]) -> Vec<String> {
+pub(super) fn kinds(reasons: &[String]) -> Vec<String> {
     reasons.iter().map(|reason| reason.replace(|c: char| c.is_ascii_digit(), "")).collect()
 }

@@ -1,7 +1,9 @@
 //! The life of the daemon's process: signals, the engines' children, readiness told to the outside.
 
 use super::notify::{READY, STOPPING, notify};
-use super::{Instruments, Listeners, Outside, Peer, StartError, TASK_END_MAX, ephemeral};
+use super::{
+    Instruments, Listeners, Outside, Peer, StartError, TASK_END_MAX, WorkerSetup, run_worker,
+};
 use crate::config::{Config, LogFormat};
 use atelier_engine::gpu::Cards;
 use atelier_engine::port::Engine;
@@ -90,17 +92,20 @@ impl Signals {
 /// Runs a peer until a signal asks it to leave.
 ///
 /// Each of `places` gets an engine, and as many jobs are drawn at a time; there are none on a witness. An
-/// ephemeral worker's configuration must have passed through [`super::claim_directory`].
+/// ephemeral worker's configuration must have passed through [`super::claim_directory`], and is run by [`run_worker`].
 ///
 /// # Errors
 /// - [`RunError::Start`]: mend what the text says.
 /// - [`RunError::Impatient`]: it was ended in the middle of leaving.
 pub async fn run(
-    mut config: Config,
+    config: Config,
     mut signals: Signals,
     places: Vec<Place>,
     instruments: Instruments,
 ) -> Result<(), RunError> {
+    if config.ephemeral {
+        return run_worker(config, WorkerSetup::default(), signals, places, instruments).await;
+    }
     tracing::info!(
         node = config.node,
         version = env!("CARGO_PKG_VERSION"),
@@ -108,16 +113,7 @@ pub async fn run(
         "starting"
     );
     // Before the model is loaded: an address that is taken is told at once.
-    let listeners = match config.ephemeral {
-        true => tokio::select! {
-            listeners = ephemeral::listen(&mut config) => listeners?,
-            name = signals.next() => {
-                told_to_leave(name);
-                return Ok(());
-            }
-        },
-        false => Listeners::bind(&config)?,
-    };
+    let listeners = Listeners::bind(&config)?;
     let engine_end = CancellationToken::new();
     let settings = child_settings(&config);
     let (engine, keepers) = start_engines(places, settings, instruments.cards.clone(), &engine_end);
@@ -149,11 +145,16 @@ pub async fn run(
     notify(STOPPING);
     let leave = async {
         peer.stop().await;
-        engine_end.cancel();
-        if tokio::time::timeout(TASK_END_MAX, join_all(keepers)).await.is_err() {
-            tracing::warn!("an engine process did not exit in time");
-        }
+        end_engines(engine_end, keepers).await;
     };
+    unless_interrupted(leave, &mut signals).await
+}
+
+/// Waits for a shutdown, unless a second signal comes first.
+pub(super) async fn unless_interrupted(
+    leave: impl Future<Output = ()>,
+    signals: &mut Signals,
+) -> Result<(), RunError> {
     tokio::select! {
         () = leave => Ok(()),
         name = signals.next() => {
@@ -164,7 +165,7 @@ pub async fn run(
 }
 
 /// Starts an engine at each place, and makes one of them all; join the tasks when they were told to end.
-fn start_engines(
+pub(super) fn start_engines(
     places: Vec<Place>,
     settings: ChildSettings,
     cards: Option<Arc<dyn Cards>>,
@@ -186,19 +187,30 @@ fn start_engines(
     (Some(fleet), tasks)
 }
 
+pub(super) async fn end_engines(end: CancellationToken, keepers: Vec<JoinHandle<()>>) {
+    end.cancel();
+    if tokio::time::timeout(TASK_END_MAX, join_all(keepers)).await.is_err() {
+        tracing::warn!("an engine process did not exit in time");
+    }
+}
+
 /// Tells the outside once that the peer is ready, and then waits for ever.
 async fn announce(peer: &Peer, config: &Config) -> std::convert::Infallible {
     peer.ready().await;
     notify(READY);
-    let scheme = if config.tls.are_named() || config.has_token_tls() { "https" } else { "http" };
-    let url = peer.http_address().map(|address| format!("{scheme}://{address}"));
-    match (url, config.log_format) {
-        (Some(url), LogFormat::Text) => say(&format!("Running on local URL: {url}\n")),
-        // Standard output is the log's then.
-        (Some(url), LogFormat::Json) => tracing::info!(url, "serving"),
-        (None, _) => {}
+    let scheme = if config.tls.are_named() { "https" } else { "http" };
+    if let Some(address) = peer.http_address() {
+        announce_url(&format!("{scheme}://{address}"), config.log_format);
     }
     std::future::pending().await
+}
+
+pub(super) fn announce_url(url: &str, format: LogFormat) {
+    match format {
+        LogFormat::Text => say(&format!("Running on local URL: {url}\n")),
+        // Standard output is the log's then.
+        LogFormat::Json => tracing::info!(url, "serving"),
+    }
 }
 
 fn say(line: &str) {
@@ -207,11 +219,11 @@ fn say(line: &str) {
     let _ = stdout.write_all(line.as_bytes()).and_then(|()| stdout.flush());
 }
 
-fn told_to_leave(signal: &'static str) {
+pub(super) fn told_to_leave(signal: &'static str) {
     tracing::info!(signal, "shutdown requested");
 }
 
-fn child_settings(config: &Config) -> ChildSettings {
+pub(super) fn child_settings(config: &Config) -> ChildSettings {
     ChildSettings {
         silence: Duration::from_millis(config.engine.silence_ms),
         silence_steps: config.engine.silence_steps,

@@ -32,7 +32,6 @@ pub(super) struct Standing {
     pub(super) others: Vec<String>,
     /// It asks for a vote, unless it had one: an operator who took it must not find it back after a restart.
     pub(super) promote: bool,
-    pub(super) is_ephemeral: bool,
     /// Cancelled once each member was asked, and none has said that this peer must end. Nothing is proposed before.
     pub(super) admitted: CancellationToken,
     /// Told why this peer must end.
@@ -110,7 +109,7 @@ impl Standing {
     /// that was restored or recovered without it, so it asks those of its configuration.
     async fn look_whether_it_goes_on(&self, waited: bool) {
         let status = self.raft.status().borrow().clone();
-        let mut others = self.permanent_others(&status);
+        let mut others = other_members(&status);
         if waited && status.addresses.is_empty() {
             others.clone_from(&self.others);
         }
@@ -125,20 +124,8 @@ impl Standing {
             let told = status.wait_for(|status| !status.addresses.is_empty());
             drop(tokio::time::timeout(PAUSE, told).await);
         }
-        let others = self.permanent_others(&status.borrow().clone());
+        let others = other_members(&status.borrow());
         others.into_iter().filter(|it| !self.others.contains(it)).collect()
-    }
-
-    /// Ephemeral workers are not asked: the number of calls would grow with the square of theirs.
-    fn permanent_others(&self, status: &RaftStatus) -> Vec<String> {
-        let state = self.raft.view().borrow().state.clone();
-        let is_asked = |node: NodeId| node != status.node && !state.is_ephemeral(node);
-        status
-            .addresses
-            .iter()
-            .filter(|(node, _)| is_asked(**node))
-            .map(|it| it.1.clone())
-            .collect()
     }
 
     /// Asks these, and ends the peer where one of them says that it must.
@@ -147,15 +134,15 @@ impl Standing {
         let Err(error) = goes_on(&self.lines, &self.cluster, node, others).await else {
             return true;
         };
-        let why = match self.is_ephemeral {
-            true => {
-                format!("ephemeral worker {node} is no longer a member; start it again to rejoin")
-            }
-            false => error.to_string(),
-        };
+        let why = error.to_string();
         tracing::error!(error = why, "this node must stop");
         remember(self.store.clone(), &error).await;
         self.given_up.send_replace(Some(why));
         false
     }
+}
+
+fn other_members(status: &RaftStatus) -> Vec<String> {
+    let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
+    others.map(|(_, address)| address.clone()).collect()
 }

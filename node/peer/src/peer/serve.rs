@@ -290,7 +290,7 @@ async fn serve_grpc(
     }
 }
 
-async fn serve_http(
+pub(super) async fn serve_http(
     router: axum::Router,
     listener: TcpListener,
     tls: Option<Arc<Tls>>,

@@ -47,9 +47,6 @@ impl Peer {
         for task in self.loops {
             task.end().await;
         }
-        if let Some(departure) = self.departure {
-            departure.leave().await;
-        }
         self.proposer.end().await;
         // While calls under way end, the log still follows; what came to a stopped Raft would only
         // be an error in two logs.

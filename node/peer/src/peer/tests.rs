@@ -454,3 +454,12 @@ async fn http_calls_are_held_while_the_leader_leaves() {
         stop(one).await;
     }
 }
+
+#[tokio::test]
+async fn an_ephemeral_worker_is_not_started_as_a_member() {
+    let data = tempfile::tempdir().expect("a directory");
+    let config = Config { ephemeral: true, ..config(0, data.path(), Vec::new()) };
+    let outside = Outside::open(&config, None).await.expect("a new directory opens");
+    let refused = Peer::start(&config, outside, None).await.err().expect("it is refused");
+    assert!(refused.to_string().contains("atelier_peer::peer::run"), "{refused}");
+}

@@ -1,11 +1,12 @@
 //! Ephemeral workers in the production layout.
 
-use super::Production;
+use super::{LOOPBACK, Production};
 use crate::process::Process;
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 /// An ephemeral worker. Dropping it kills it without notice.
 #[derive(Debug)]
@@ -18,7 +19,26 @@ impl Production {
     /// As [`Production::start`], but no voter has an engine, and there is no model and no LoRA.
     #[must_use]
     pub fn start_voters() -> Option<Production> {
-        Production::found(None, None)
+        Production::start_voters_from(LOOPBACK, None)
+    }
+
+    /// As [`Production::start_voters`], at an IP address of this machine, and with the programs of
+    /// another build if a directory is given.
+    #[must_use]
+    pub fn start_voters_from(host: &str, programs: Option<PathBuf>) -> Option<Production> {
+        Production::found(host, None, programs)
+    }
+
+    /// Creates a worker key, and returns its token.
+    #[must_use]
+    pub fn worker_token(&self, name: &str) -> String {
+        let out = self.cli(&["worker", "token", name]).ok();
+        out.split_whitespace().find(|word| word.starts_with("atw_")).expect("a token").to_owned()
+    }
+
+    /// Sends a signal to a running node.
+    pub fn signal(&self, node: u64, signal: Signal) {
+        self.nodes[&node].signal(signal);
     }
 
     /// Returns the cluster token.
@@ -46,17 +66,37 @@ impl Production {
     /// cluster's files.
     #[must_use]
     pub fn start_worker(&self, name: &str, through: &[u64], token: &str, flags: &[&str]) -> Worker {
+        let urls = Vec::from_iter(through.iter().map(|node| self.grpc(*node))).join(",");
+        let mut start = self.command("atelierd");
+        start.args(["start", "--ephemeral", "--join", &urls, "--token", token]);
+        self.start_worker_with(name, start.args(flags))
+    }
+
+    /// Starts `atelierd worker`, with the token in its variable, in the new directory `name`.
+    #[must_use]
+    pub fn start_token_worker(&self, name: &str, token: &str, flags: &[&str]) -> Worker {
+        let mut start = self.command("atelierd");
+        start.env("ATELIER_WORKER_TOKEN", token).arg("worker");
+        self.start_worker_with(name, start.args(flags))
+    }
+
+    /// Starts a command that becomes a worker. All its files go to the new directory `name`.
+    #[must_use]
+    pub fn start_worker_with(&self, name: &str, start: &mut Command) -> Worker {
         let (directory, log) = (self.path(name), self.path(&format!("{name}.log")));
         fs::create_dir(&directory).expect("the name is new");
-        let mut start = self.command("atelierd");
-        start.current_dir(&directory).env("HOME", &directory);
-        let urls = Vec::from_iter(through.iter().map(|node| self.grpc(*node))).join(",");
-        start.args(["start", "--ephemeral", "--join", &urls, "--token", token]);
-        Worker { process: Process::start(start.args(flags), &log, &log), log }
+        start.current_dir(&directory).env("HOME", &directory).env("TMPDIR", &directory);
+        Worker { process: Process::start(start, &log, &log), log }
     }
 }
 
 impl Worker {
+    /// Returns its process id.
+    #[must_use]
+    pub fn pid(&self) -> u32 {
+        self.process.pid()
+    }
+
     /// Returns what it has printed.
     #[must_use]
     pub fn log(&self) -> String {

@@ -107,6 +107,19 @@ impl Network {
         );
     }
 
+    /// Lets a peer accept no connection, and open connections only to one port.
+    pub fn dial_out_only(&self, id: u64, port: u16) {
+        self.nft(
+            id,
+            &format!(
+                "table inet cut {{ chain in {{ type filter hook input priority 0; policy drop; \
+                 tcp sport {port} tcp flags & (syn | ack) != syn accept; }}; \
+                 chain out {{ type filter hook output priority 0; policy drop; \
+                 tcp dport {port} accept; }}; }}"
+            ),
+        );
+    }
+
     /// Lets the packets of a peer pass again.
     pub fn heal(&self, id: u64) {
         self.nft(id, "delete table inet cut");

@@ -6,7 +6,7 @@ use atelier_testing::{Worker, lora};
 use rustix::process::Signal;
 use std::process::Command;
 
-fn plain(prompt: &str) -> Value {
+pub(super) fn plain(prompt: &str) -> Value {
     json!({ "prompt": prompt, "seed": 7, "steps": 2 })
 }
 
@@ -26,7 +26,7 @@ fn until_scaling(cluster: &Production, node: u64, field: &str, value: u64) -> Va
     })
 }
 
-fn until_only_voters(cluster: &Production, node: u64) {
+pub(super) fn until_only_voters(cluster: &Production, node: u64) {
     until_scaling(cluster, node, "ephemeral_workers", 0);
     assert_eq!(cluster.get(node, "/api/v1/cluster")["members"].as_array().unwrap().len(), 3);
 }
@@ -36,7 +36,7 @@ fn workers_come_and_go_and_nothing_depends_on_them() {
     let Some(mut cluster) = Production::start_voters() else { return };
     cluster.cli(&["config", "set", "members.ephemeral_ttl_s=5"]).ok();
     let mut worker = first_worker(&cluster);
-    worker.until_ready();
+    assert!(worker.until_ready().starts_with("https://127.0.0.1:"));
     cluster.write("ink.safetensors", lora("layers", Model::toy().dim, 0.02));
     cluster.cli(&["lora", "add", Production::LORA, "ink.safetensors"]).ok();
     let first = cluster.submit(PRIMARY, &request("a cat"));
@@ -52,8 +52,11 @@ fn workers_come_and_go_and_nothing_depends_on_them() {
     until_scaling(&cluster, WITNESS, "ephemeral_slots_needed", 1);
 
     // This one has only the token. The model and the LoRA come from the voters.
-    let worker = cluster.start_worker("second", &[PRIMARY], &cluster.token(), &[]);
+    let unused =
+        ["--grpc", "0.0.0.0:1", "--advertise", "http://127.0.0.1:1", "--cluster", "studio"];
+    let worker = cluster.start_worker("second", &[PRIMARY], &cluster.token(), &unused);
     assert!(cluster.image(PRIMARY, &second) == image);
+    assert_eq!(worker.log().matches("listen.grpc, listen.advertise").count(), 1);
     drop(worker);
     until_only_voters(&cluster, PRIMARY);
     assert_eq!(until_scaling(&cluster, PRIMARY, "slots", 0)["slots_needed"], 0);
@@ -87,7 +90,7 @@ fn a_job_outlives_its_workers_and_counts_once() {
     until_only_voters(&cluster, PRIMARY);
     frozen.signal(Signal::CONT);
     assert_eq!(frozen.until_ended(), Some(1));
-    assert!(frozen.log().contains("no longer a member"));
+    assert!(frozen.log().contains("removed"));
 
     let _worker = cluster.start_worker("second", &[PRIMARY], &cluster.token(), &[]);
     assert!(cluster.image(PRIMARY, &id).starts_with(b"\x89PNG"));

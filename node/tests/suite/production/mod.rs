@@ -1,6 +1,7 @@
 //! The features together, in the production layout.
 
 mod access;
+mod dial_out;
 mod disaster;
 mod fleet;
 mod gallery;
@@ -9,6 +10,7 @@ mod requests;
 mod restore;
 mod sites;
 mod upgrade;
+mod workers;
 
 use atelier_testing::{Model, Production, Ran, eventually};
 use serde_json::{Value, json};

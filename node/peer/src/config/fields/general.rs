@@ -50,7 +50,7 @@ pub(super) const FIELDS: &[Field] = &[
         doc: "The gRPC URL of any node of the cluster to join. A node with an empty data directory\n\
               sends cluster_token to it, and receives its id and the cluster name. With https://, an\n\
               ephemeral worker uses TLS without any file; otherwise `[tls]` decides. Such a worker\n\
-              takes several URLs, separated by commas, and uses the first that it can reach.",
+              takes several URLs, separated by commas, and uses any that it can reach.",
         set: |config, text| {
             config.joins_with_tls = text.starts_with("https://");
             let address = |url: &str| {
@@ -85,9 +85,9 @@ pub(super) const FIELDS: &[Field] = &[
     switch!(
         "ephemeral",
         ephemeral,
-        "Join as a worker that may vanish at any time. It never votes, stores nothing that the\n\
-         cluster needs, gets a new id at each start, and is removed when it ends. Needs\n\
-         join_through."
+        "Run as a worker that only dials out and may vanish at any time. It is no Raft member,\n\
+         gets a new id at each start, and is removed when it ends. Needs join_through and\n\
+         cluster_token; `atelierd worker` needs neither."
     ),
     switch!(
         "promote",

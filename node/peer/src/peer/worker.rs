@@ -1,0 +1,198 @@
+//! An ephemeral worker's process: its engines, its connection to the cluster and its probes.
+
+mod access;
+mod probes;
+
+use super::bootstrap::check_model;
+use super::notify::{READY, STOPPING, notify};
+use super::run::{self, Place, RunError, Signals};
+use super::{Instruments, OriginError, StartError, certificates, models};
+use crate::config::Config;
+use access::Access;
+use atelier_engine::port::Engine;
+use atelier_fleet::client::{ModelFiles, RemoteWorker, WorkerOptions, WorkerParts};
+use atelier_metrics::metered::MeteredEngine;
+use atelier_metrics::metrics::Metrics;
+use atelier_net::system::{SystemClock, SystemEntropy};
+use atelier_ports::Clock;
+use atelier_proto::worker_token::WorkerToken;
+use atelier_state::limits::{FEATURES, HOST_BYTES_MAX};
+use probes::Probes;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
+/// The interval at which the probes are updated while the worker is not ready.
+const POLL_UNREADY: Duration = Duration::from_millis(100);
+/// The same while it is.
+const POLL_READY: Duration = Duration::from_secs(1);
+
+/// What a worker needs besides its configuration.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct WorkerSetup {
+    /// `None`: it joins with `join_through` and `cluster_token`.
+    pub token: Option<WorkerToken>,
+    /// The name of its first GPU, for display; empty if it has none.
+    pub gpu: String,
+}
+
+/// A worker's process, apart from its engine processes and signals.
+struct Process {
+    config: Config,
+    engine: Option<Arc<dyn Engine>>,
+    metrics: Arc<Metrics>,
+    clock: Arc<dyn Clock>,
+    probes: Probes,
+}
+
+/// Runs an ephemeral worker until a signal asks it to leave, or it cannot go on.
+///
+/// Each of `places` gets an engine. The configuration must have passed through
+/// [`super::claim_directory`].
+///
+/// # Errors
+/// - [`RunError::Start`]: it did not join; the text has the remedy.
+/// - [`RunError::GivenUp`]: it was removed, lost the cluster, or its engines are unfit.
+/// - [`RunError::Impatient`]: a second signal interrupted the hand-over.
+pub async fn run_worker(
+    config: Config,
+    setup: WorkerSetup,
+    mut signals: Signals,
+    places: Vec<Place>,
+    instruments: Instruments,
+) -> Result<(), RunError> {
+    log_start(&config, setup.token.is_some());
+    check_model(&config).map_err(StartError::from)?;
+    let access = Access::open(&config, setup.token.as_ref()).await?;
+    let metrics = Arc::new(Metrics::new(&config.data, instruments.cards.clone()));
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let probes = Probes::start(&config, &access, metrics.clone()).await?;
+    let _renewal = access
+        .tls
+        .clone()
+        .map(|tls| certificates::start(None, tls, metrics.clone(), clock.clone()));
+    let engine_end = CancellationToken::new();
+    let (settings, cards) = (run::child_settings(&config), instruments.cards.clone());
+    let (engine, keepers) = run::start_engines(places, settings, cards, &engine_end);
+    let end_engines = run::end_engines(engine_end, keepers);
+    let process = Process { config, engine, metrics, clock, probes };
+    let joined = tokio::select! {
+        joined = process.join(&access, setup.gpu, &instruments) => joined,
+        name = signals.next() => {
+            run::told_to_leave(name);
+            return Ok(());
+        }
+    };
+    let worker = match joined {
+        Ok(worker) => worker,
+        Err(error) => {
+            end_engines.await;
+            return Err(error.into());
+        }
+    };
+    let ended = tokio::select! {
+        name = signals.next() => Ok(name),
+        end = worker.ended() => Err(end),
+        never = process.observe(&worker) => match never {},
+    };
+    notify(STOPPING);
+    process.probes.set(vec!["this worker is shutting down".to_owned()]);
+    match ended {
+        Ok(name) => {
+            run::told_to_leave(name);
+            let leave = async {
+                worker.stop().await;
+                end_engines.await;
+                tracing::info!("shutdown complete");
+            };
+            run::unless_interrupted(leave, &mut signals).await
+        }
+        Err(end) => {
+            tracing::error!(error = %end, "this worker must stop");
+            worker.abandon().await;
+            end_engines.await;
+            Err(RunError::GivenUp(end.to_string()))
+        }
+    }
+}
+
+fn log_start(config: &Config, has_worker_token: bool) {
+    let (configuration, unused) = config.of_worker(has_worker_token);
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), configuration, "starting a worker");
+    if !unused.is_empty() {
+        tracing::warn!(
+            keys = unused.join(", "),
+            "these keys have no effect on a worker, which only dials out and stores nothing for \
+             the cluster"
+        );
+    }
+}
+
+impl Process {
+    async fn join(
+        &self,
+        access: &Access,
+        gpu: String,
+        instruments: &Instruments,
+    ) -> Result<RemoteWorker, StartError> {
+        let (config, metrics, clock) = (&self.config, self.metrics.clone(), self.clock.clone());
+        access.check_cluster_name(config, clock.clone()).await?;
+        let entropy = Arc::new(SystemEntropy::open().map_err(StartError::Entropy)?);
+        let engine = self.engine.clone().map(|inner| -> Arc<dyn Engine> {
+            Arc::new(MeteredEngine { inner, metrics: metrics.clone(), clock: clock.clone() })
+        });
+        let mut parts = WorkerParts::new(access.dial.clone(), clock.clone(), entropy, engine);
+        let (store, configured) = (config.data.join(models::FOLDER), config.engine.model.clone());
+        parts.models = ModelFiles::Directory { store, configured };
+        parts.traces.clone_from(&instruments.traces);
+        parts.census = Arc::new(move |begun: &_| metrics.began(begun, clock.wall_ms()));
+        let mut options = WorkerOptions::new(access.addresses.clone(), access.credential());
+        options.host = host_name(&std::fs::read_to_string(HOST_NAME_FILE).unwrap_or_default());
+        options.region.clone_from(&config.region);
+        (options.slots, options.gpu, options.features) = (config.engine.slots, gpu, FEATURES);
+        let started = RemoteWorker::start(parts, options).await;
+        let refused = |reason| OriginError::NotLetIn { through: access.urls(), reason };
+        Ok(started.map_err(|end| refused(end.to_string()))?)
+    }
+
+    /// Keeps the probes and metrics current, and announces the first readiness.
+    async fn observe(&self, worker: &RemoteWorker) -> Infallible {
+        let mut is_announced = false;
+        loop {
+            let reasons = worker.unready_reasons();
+            let is_ready = reasons.is_empty();
+            if let Some(engine) = &self.engine {
+                self.metrics.engines_are(engine.engines());
+            }
+            self.probes.set(reasons);
+            if is_ready && !std::mem::replace(&mut is_announced, true) {
+                notify(READY);
+                run::announce_url(&self.probes.url, self.config.log_format);
+            }
+            self.clock.sleep(if is_ready { POLL_READY } else { POLL_UNREADY }).await;
+        }
+    }
+}
+
+/// Returns a host name in the form that the cluster accepts.
+fn host_name(raw: &str) -> String {
+    let plain = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c } else { '-' };
+    let name: String = raw.trim().chars().map(plain).take(HOST_BYTES_MAX).collect();
+    if name.is_empty() { "worker".to_owned() } else { name }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_host_name_becomes_one_that_the_cluster_accepts() {
+        assert_eq!(host_name("gpu-7.example.com\n"), "gpu-7.example.com");
+        assert_eq!(host_name("pod_1 猫"), "pod-1--");
+        assert_eq!(host_name(&"x".repeat(64)).len(), HOST_BYTES_MAX);
+        assert_eq!(host_name("\n"), "worker");
+    }
+}
