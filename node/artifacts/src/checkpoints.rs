@@ -180,8 +180,8 @@ impl Checkpoints {
         None
     }
 
-    /// Lists the other members: permanent ones first, of those this region's, then voters before learners, each from this
-    /// node's successor on, so that every worker has another one. Those that may not respond are last.
+    /// Lists the other members: this region's first, then voters before learners, each from this node's
+    /// successor on, so that every worker has another one. Those that may not respond are last.
     fn candidates(&self) -> Vec<Candidate> {
         let status = self.parts.status.borrow().clone();
         let state = self.parts.view.borrow().state.clone();
@@ -190,9 +190,7 @@ impl Checkpoints {
             nodes.extend(group.iter().filter(|node| **node > status.node));
             nodes.extend(group.iter().filter(|node| **node < status.node));
         }
-        nodes.sort_by_key(|node| {
-            (state.is_ephemeral(*node), state.region_of(*node) != state.region_of(status.node))
-        });
+        nodes.sort_by_key(|node| state.region_of(*node) != state.region_of(status.node));
         self.peers.rank(self.parts.clock.now(), (&status, &state), nodes)
     }
 
@@ -201,8 +199,21 @@ impl Checkpoints {
     pub async fn newest(&self, job: JobId, class: &str, order: Digest) -> Option<Checkpoint> {
         let of_class =
             |found: &Checkpoint| found.class == class || mutants::is(Mutant::ForeignCheckpoint);
-        let usable =
-            |found: &Checkpoint| found.job == job && of_class(found) && found.order == order;
+        self.newest_where(job, |found| of_class(found) && found.order == order).await
+    }
+
+    /// Whether a checkpoint of a job, here or on a peer, names an image as finished.
+    pub async fn names_image(&self, job: JobId, image: Digest) -> bool {
+        let names = |found: &Checkpoint| found.pictures.iter().any(|it| it.digest == image);
+        self.here(job).as_ref().is_some_and(names) || self.newest_where(job, names).await.is_some()
+    }
+
+    async fn newest_where(
+        &self,
+        job: JobId,
+        is_wanted: impl Fn(&Checkpoint) -> bool,
+    ) -> Option<Checkpoint> {
+        let usable = |found: &Checkpoint| found.job == job && is_wanted(found);
         let mut newest = self.here(job).filter(usable);
         let peers = self.candidates();
         let mut answers: FuturesUnordered<_> = peers
@@ -234,13 +245,16 @@ impl Checkpoints {
 
     /// Returns the pictures that the worker of a running job has finished; none where it does not answer in time.
     pub async fn finished(&self, job: JobId, worker: NodeId) -> Vec<ArtifactRef> {
-        let peers = self.candidates();
+        let (peers, is_ephemeral) =
+            (self.candidates(), self.parts.view.borrow().state.is_ephemeral(worker));
         let found = match peers.iter().find(|peer| peer.node == worker) {
             Some(Candidate { node, address, .. }) => tokio::select! {
                 biased;
                 found = self.ask(*node, address, job) => found,
                 () = self.parts.clock.sleep(self.settings.ask) => None,
             },
+            // Any node that it has been attached to may hold its checkpoint.
+            None if is_ephemeral => self.newest_where(job, |_| true).await,
             None => self.here(job),
         };
         found.map_or_else(Vec::new, |found| found.pictures)

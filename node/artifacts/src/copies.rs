@@ -16,14 +16,9 @@ use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 /// Copies that survive the loss of one machine. Below this, even unresponsive peers are waited for.
 const COPIES_SAFE: usize = 2;
-/// How often an ephemeral worker asks a responsive node again that has not taken a copy.
-const RETRIES_MAX: u32 = 5;
-/// The pause before the first of those retries; each further one is longer by as much.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Where an artifact should be stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,7 +26,7 @@ pub(crate) struct Goal {
     pub(crate) copies: usize,
     /// The region of each labelled member; empty unless the labels name at least two regions.
     pub(crate) regions: BTreeMap<NodeId, String>,
-    /// Witnesses and ephemeral workers. They get no copies, and those that they have do not count.
+    /// The witnesses. They get no copies, and those that they have do not count.
     pub(crate) excluded: BTreeSet<NodeId>,
 }
 
@@ -91,42 +86,6 @@ impl Artifacts {
     pub(crate) fn goal(&self, status: &RaftStatus) -> Goal {
         let copies = self.settings.copies.min(status.voters.len().max(1));
         Goal::new(copies, status, &self.parts.view.borrow().state)
-    }
-
-    /// As [`Artifacts::copy`], for a new artifact. An ephemeral worker keeps no copy to repair from,
-    /// and many send to the same few nodes at once, so it retries; until cancelled if no node has one.
-    pub(crate) async fn copy_first(
-        &self,
-        digest: Digest,
-        bytes: &Bytes,
-        status: &RaftStatus,
-        goal: &Goal,
-        holders: &mut Vec<NodeId>,
-    ) {
-        let is_ephemeral = self.parts.view.borrow().state.is_ephemeral(status.node);
-        for retry in 1.. {
-            self.copy(digest, bytes, status, goal, holders).await;
-            if !is_ephemeral || goal.is_met(holders) {
-                return;
-            }
-            let mut responsive = self.candidates_for_copies(status, 0);
-            responsive.retain(|it| !it.is_unresponsive);
-            let can_improve = retry <= RETRIES_MAX && goal.next(holders, &responsive).is_some();
-            // Without a quorum the result cannot commit, so waiting for a second copy is free.
-            let awaits_quorum = !goal.is_safe(holders) && !self.has_quorum();
-            if !can_improve && !awaits_quorum && !holders.is_empty() {
-                return;
-            }
-            self.parts.clock.sleep(RETRY_PAUSE * retry).await;
-        }
-    }
-
-    /// Whether a leader is known, and hears from a majority of the voters.
-    fn has_quorum(&self) -> bool {
-        let (status, now) = (self.parts.status.borrow().clone(), self.parts.clock.now());
-        let unresponsive = self.peers.unresponsive(now, &self.parts.view.borrow().state);
-        let responsive = status.voters.difference(&unresponsive).count();
-        status.leader.is_some() && 2 * responsive > status.voters.len()
     }
 
     /// Sends copies until the goal is met or no candidate is left, and adds each to `holders`.

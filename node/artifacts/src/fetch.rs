@@ -83,7 +83,7 @@ impl Artifacts {
         let mut nodes: Vec<NodeId> = holders.copied().collect();
         nodes.sort_by_key(|node| state.region_of(*node) != state.region_of(status.node));
         let others = status.addresses.keys().copied().chain(state.nodes().map(|(node, _)| node));
-        nodes.extend(others.filter(|node| !state.is_ephemeral(*node)));
+        nodes.extend(others);
         self.peers.rank(self.parts.clock.now(), (&status, &state), nodes)
     }
 }

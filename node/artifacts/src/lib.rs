@@ -289,7 +289,7 @@ impl Artifacts {
         let late = self.parts.clock.sleep(self.settings.copy_deadline);
         tokio::select! {
             biased;
-            () = self.copy_first(digest, &bytes, &status, &goal, &mut holders) => {}
+            () = self.copy(digest, &bytes, &status, &goal, &mut holders) => {}
             () = late => {}
         }
         if holders.len() < wanted {

@@ -67,7 +67,8 @@ impl PeerHealth {
         &self.known(now).reported | &state.regions().unresponsive
     }
 
-    /// Lists each of `nodes` once, without this node, and with those last that may not respond.
+    /// Lists each of `nodes` once, with those last that may not respond. It leaves out this node, and
+    /// ephemeral workers, which cannot be dialled.
     pub(crate) fn rank(
         &self,
         now: Duration,
@@ -88,7 +89,8 @@ impl PeerHealth {
                 has_failed: known.failed_at.contains_key(&node),
             })
         };
-        let mut candidates: Vec<Candidate> = nodes.into_iter().filter_map(candidate).collect();
+        let nodes = nodes.into_iter().filter(|node| !state.is_ephemeral(*node));
+        let mut candidates: Vec<Candidate> = nodes.filter_map(candidate).collect();
         candidates.sort_by_key(|it| (it.is_unresponsive, it.has_failed));
         candidates
     }

@@ -11,8 +11,7 @@ use super::{Artifacts, FetchError, until};
 use atelier_ports::RaftStatus;
 use atelier_ports::blob_store::ShelfError;
 use atelier_ports::model_store::ModelStore;
-use atelier_state::LogIndex;
-use atelier_state::job::{ArtifactRef, Digest};
+use atelier_state::job::Digest;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::roster::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -147,7 +146,7 @@ impl Artifacts {
                 if !survey.is_named(&need, &holders) {
                     located.insert(need.digest, holders.clone());
                 }
-                // A file that no member has may be in the bucket or on an ephemeral worker.
+                // A file that no member has may be in the bucket.
                 let is_own = match confirmed.first() {
                     Some(first) => *first == status.node || need.owner == Owner::Upload,
                     None => status.is_leader && silent.is_empty(),
@@ -174,24 +173,14 @@ impl Artifacts {
         let mut status = self.parts.status.clone();
         let mut known = status.borrow().clone();
         let mut conditions = Conditions::default();
-        let mut checked = self.parts.view.borrow().applied;
         loop {
-            // One that has left by the next change is no longer in the state.
-            let ephemeral = self.parts.view.borrow().state.fleet().ephemeral.clone();
             // Votes count as well: there are no more copies than voters.
-            let has_changed = |now: &RaftStatus| {
-                let is_permanent = |(node, _): &(&NodeId, &String)| {
-                    !ephemeral.contains_key(node)
-                        && !self.parts.view.borrow().state.is_ephemeral(**node)
-                };
-                let (now_at, known_at) = (now.addresses.iter(), known.addresses.iter());
-                now_at.filter(is_permanent).ne(known_at.filter(is_permanent))
-                    || now.voters != known.voters
-            };
+            let has_changed =
+                |now: &RaftStatus| now.addresses != known.addresses || now.voters != known.voters;
             tokio::select! {
                 biased;
                 () = until(&mut status, has_changed) => lock(&self.verified).clear(),
-                () = self.regions_need_repair(&conditions, &mut checked) => {}
+                () = self.regions_need_repair(&conditions) => {}
                 () = self.parts.clock.sleep(self.settings.collect_every) => {}
             }
             until(&mut status, RaftStatus::follows_closely).await;
@@ -206,16 +195,11 @@ impl Artifacts {
     }
 
     /// Returns when a repair may achieve more across regions than the last one did.
-    async fn regions_need_repair(
-        &self,
-        (before, unresponsive): &Conditions,
-        checked: &mut LogIndex,
-    ) {
+    async fn regions_need_repair(&self, (before, unresponsive): &Conditions) {
         loop {
             self.parts.clock.sleep(CHECK_EVERY).await;
             let status = self.parts.status.borrow().clone();
             let goal = self.goal(&status);
-            self.note_new_results(checked, &status, &goal);
             let mut candidates = self.candidates_for_copies(&status, 0);
             candidates.retain(|it| !it.is_unresponsive && !it.has_failed);
             let has_target = |holders: &Vec<NodeId>| goal.next(holders, &candidates).is_some();
@@ -224,21 +208,6 @@ impl Artifacts {
                 || self.exposed().values().next().is_some_and(has_target)
             {
                 return;
-            }
-        }
-    }
-
-    /// Takes charge of the results since `checked` that an ephemeral worker has left in this region only.
-    fn note_new_results(&self, checked: &mut LogIndex, status: &RaftStatus, goal: &Goal) {
-        let state = self.parts.view.borrow().state.clone();
-        let since = std::mem::replace(checked, state.applied());
-        let jobs = state.succeeded().rev().take_while(|(_, job)| job.finished > since);
-        for (_, job) in jobs.filter(|(_, job)| job.last_node != Some(status.node)) {
-            let own = job.artifacts.iter().filter(|it| it.holders[0] == status.node);
-            for ArtifactRef { digest, holders, .. } in
-                own.filter(|it| goal.lacks_region(&it.holders))
-            {
-                self.note_regions(*digest, goal, holders);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Keeps images out of the disk space that the log needs, and off witnesses and ephemeral workers.
+//! Keeps images out of the disk space that the log needs, and off witnesses.
 //!
 //! A node whose log cannot be written loses its vote, which is worse than one copy fewer.
 
@@ -16,11 +16,10 @@ const RESERVE_BYTES_MAX: u64 = 512 << 20;
 /// Between two looks at the free space.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-/// Whether a node is a witness or an ephemeral worker.
+/// Whether a node is a witness.
 pub(crate) fn stores_no_images(state: &State, node: NodeId) -> bool {
     let is_witness = state.node(node).is_some_and(|node| node.witness);
     is_witness && !FeatureBug::WitnessStoresImages.is_on()
-        || state.is_ephemeral(node) && !FeatureBug::EphemeralCopyCounts.is_on()
 }
 
 impl Artifacts {
@@ -38,7 +37,7 @@ impl Artifacts {
     pub(crate) async fn store(&self, digest: Digest, bytes: Bytes) -> Result<(), ShelfError> {
         let shelf = &self.parts.shelf;
         let error = if self.stores_none() {
-            "it is a witness or an ephemeral worker, and no other node has taken the image"
+            "it is a witness, and no other node has taken the image"
         } else if self.spare_bytes().await.is_some_and(|spare| spare < bytes.len() as u64)
             && shelf.length(digest).await?.is_none()
         {

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 
 /// Jobs whose checkpoint is held. Filled by the workers that send here: about one a slot of theirs.
 /// At the brim the one that was renewed longest ago is dropped.
-const CHECKPOINTS_MAX: usize = 256;
-/// Bytes of all latents together; those of the largest picture are 4 MiB. At the brim as above.
-const LATENT_BYTES_MAX: usize = 256 * 1024 * 1024;
+const CHECKPOINTS_MAX: usize = 4_096;
+/// Bytes of all latents together: 1 MiB for each job at 1024 × 1024, so three nodes hold those of
+/// 1,500 workers. At the limit as above.
+const LATENT_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// Checkpoints by their job.
 #[derive(Debug, Default)]

@@ -31,8 +31,7 @@ impl Artifacts {
     /// Prepares a survey of what a permanent node must hold.
     pub(crate) async fn survey<'a>(&'a self, scope: Scope, goal: &'a Goal) -> Survey<'a> {
         let (state, status) = (self.state(), self.parts.status.borrow().clone());
-        let members = status.addresses.keys().copied().chain([status.node]);
-        let members: BTreeSet<_> = members.filter(|node| !state.is_ephemeral(*node)).collect();
+        let members: BTreeSet<_> = status.addresses.keys().copied().chain([status.node]).collect();
         let mut silent = &self.unresponsive() & &members;
         silent.remove(&status.node);
         let has_files = self.models.is_some();

@@ -30,8 +30,7 @@ impl Models {
     /// are left out; they fetch what jobs need when they return.
     ///
     /// # Errors
-    /// The files cannot be fetched to this node, or are still being copied after 10 s. On an
-    /// ephemeral worker, also if no permanent node has taken them.
+    /// The files cannot be fetched to this node, or are still being copied after 10 s.
     ///
     /// # Cancel safety
     /// The work continues if the caller is dropped.
@@ -55,19 +54,18 @@ impl Models {
         }
         let mut copy = pin!(async {
             let begun = self.parts.clock.now();
-            let (is_safe, now) = (self.copy_new(&blobs).await?, self.parts.clock.now());
+            let (is_safe, now) = (self.copy_new(&blobs).await, self.parts.clock.now());
             // A missing copy is tried again soon. A slow failure lets the waiting callers pass first.
             let until = now + if is_safe { REMEMBERED } else { WAIT.min(now - begun) };
             lock(&self.replicated).extend(blobs.iter().map(|blob| (*blob, until)));
-            Ok(())
         });
         tokio::select! {
             biased;
-            copied = &mut copy => drop(done.send(copied)),
+            () = &mut copy => drop(done.send(Ok(()))),
             () = self.parts.clock.sleep(WAIT) => {
                 let text = "the files are still being copied to another node; retry";
                 let _ = done.send(Err(unavailable(text.to_owned())));
-                drop(copy.await);
+                copy.await;
             }
         }
     }
@@ -79,23 +77,17 @@ impl Models {
     }
 
     /// Returns whether the files have all the copies that they need.
-    async fn copy_new(&self, blobs: &BTreeSet<Blob>) -> Result<bool, ModelStoreError> {
+    async fn copy_new(&self, blobs: &BTreeSet<Blob>) -> bool {
         let (status, state) =
             (self.parts.status.borrow().clone(), self.parts.view.borrow().state.clone());
         let mut goal = Goal::new(COPIES, &status, &state);
         if atelier_state::mutants::FeatureBug::LoraCopyInSameRegion.is_on() {
             goal.regions.clear();
         }
-        let is_ephemeral = goal.excluded.contains(&status.node) && state.is_ephemeral(status.node);
         drop(state);
         let mut holders = vec![status.node];
         self.copy_to_peers(blobs, &goal, &mut holders).await;
-        if is_ephemeral && holders.len() == 1 {
-            let text =
-                "no permanent node has taken the files; check their disks with `atelier doctor`";
-            return Err(unavailable(text.to_owned()));
-        }
-        Ok(goal.is_met(&holders))
+        goal.is_met(&holders)
     }
 
     /// Has peers fetch files until `holders` meet the goal. Returns the last failure.

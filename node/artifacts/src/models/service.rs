@@ -2,14 +2,20 @@
 
 use super::Models;
 use super::store::Store;
+use atelier_ports::Line;
 use atelier_ports::model_store::ModelStoreError;
 use atelier_proto::peer::v1 as wire;
+use atelier_proto::peer::v1::files_client::FilesClient;
 use atelier_proto::peer::v1::files_server::{Files, FilesServer};
 use atelier_proto::pieces;
 use atelier_state::job::Digest;
 use atelier_state::registry::{Blob, LoraFiles, StorageFaultKind};
 use std::sync::Arc;
-use tonic::{Request, Response, Status};
+use std::time::Duration;
+use tonic::{Code, Request, Response, Status};
+
+/// For a peer that is asked on a worker's behalf. It may have to hash a large file first.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The implementation of the `Files` service.
 pub struct FilesService(Arc<Models>);
@@ -18,6 +24,59 @@ impl Models {
     /// Returns the service from which peers fetch files.
     pub fn server(self: &Arc<Self>) -> FilesServer<FilesService> {
         FilesServer::new(FilesService(self.clone()))
+    }
+
+    /// Returns a file's outline from this node, or else from a peer. The request's cluster is ignored.
+    ///
+    /// # Errors
+    /// NOT_FOUND if no node that responds has the file.
+    pub async fn outline_from_any_node(
+        self: &Arc<Self>,
+        mut request: wire::GetOutlineRequest,
+    ) -> Result<wire::GetOutlineReply, Status> {
+        request.cluster.clone_from(&self.parts.cluster);
+        let own = FilesService(self.clone()).get_outline(Request::new(request.clone())).await;
+        self.or_from_peers(own, |mut files| {
+            let request = request.clone();
+            async move { files.get_outline(request).await }
+        })
+        .await
+    }
+
+    /// As [`Models::outline_from_any_node`], for a piece.
+    ///
+    /// # Errors
+    /// Also INVALID_ARGUMENT if the file has no such piece.
+    pub async fn piece_from_any_node(
+        self: &Arc<Self>,
+        mut request: wire::GetPieceRequest,
+    ) -> Result<wire::GetPieceReply, Status> {
+        request.cluster.clone_from(&self.parts.cluster);
+        let own = FilesService(self.clone()).get_piece(Request::new(request.clone())).await;
+        self.or_from_peers(own, |mut files| {
+            let request = request.clone();
+            async move { files.get_piece(request).await }
+        })
+        .await
+    }
+
+    async fn or_from_peers<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        own: Result<Response<T>, Status>,
+        ask: impl Fn(FilesClient<Line>) -> F,
+    ) -> Result<T, Status> {
+        match own {
+            Err(status) if status.code() != Code::InvalidArgument => {}
+            own => return own.map(Response::into_inner),
+        }
+        for peer in self.peers() {
+            if let Ok(reply) = self.call(FORWARD_TIMEOUT, ask(peer.files)).await {
+                return Ok(reply);
+            }
+        }
+        Err(Status::not_found(
+            "no reachable node has the file; start a node that has it, or add the model or LoRA again",
+        ))
     }
 }
 
