@@ -51,6 +51,8 @@ const PROPOSALS_IN_FLIGHT_MAX: usize = 256;
 /// Artifacts that arrive at a time, each held in memory. At the brim RESOURCE_EXHAUSTED, and the
 /// other peer asks somebody else.
 const ARRIVALS_MAX: usize = 8;
+/// For an artifact's turn. A burst of results must not leave some of them with one copy.
+const ARRIVAL_WAIT: Duration = Duration::from_secs(1);
 /// Artifacts that leave at a time, each held in memory. At the brim RESOURCE_EXHAUSTED.
 const DEPARTURES_MAX: usize = 16;
 /// For the next chunk of an arriving artifact.
@@ -292,7 +294,11 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<PutArtifactChunk>>,
     ) -> Result<Response<PutArtifactReply>, Status> {
-        let _permit = permit(&self.arrivals, "arriving artifacts")?;
+        let _permit = tokio::select! {
+            biased;
+            Ok(permit) = self.arrivals.acquire() => permit,
+            () = self.parts.clock.sleep(ARRIVAL_WAIT) => return Err(exhausted("arriving artifacts")),
+        };
         let tenant = request.metadata().get_bin(UPLOAD_TENANT).and_then(|it| it.to_bytes().ok());
         let tenant = tenant.map(|it| String::from_utf8_lossy(&it).into_owned());
         let (digest, bytes) = self.collect_chunks(request.into_inner()).await?;

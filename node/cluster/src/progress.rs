@@ -1,6 +1,6 @@
 //! Publishes the progress of running jobs to their watchers.
 //!
-//! Owns the newest step of each running attempt ([`ProgressBoard`], on the worker) and the way to
+//! Owns the newest step of each running attempt ([`ProgressBoard`], on the worker or its node) and the way to
 //! it from any peer ([`ProgressFollower`]). It must not know the log: progress is never logged, and
 //! losing it costs nothing. A watcher that is slow sees the newest step and not the ones between; so
 //! nothing is kept of a preview but the newest one of each attempt, and one for each who follows it.
@@ -15,7 +15,7 @@ use atelier_state::job::JobId;
 use atelier_state::lease::FencingToken;
 use atelier_state::roster::NodeId;
 use futures_util::future::BoxFuture;
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream::{self, BoxStream, FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -30,7 +30,7 @@ const RETRIES_MAX: u32 = 40;
 /// For a worker to answer that it knows the attempt.
 const HEAD_WAIT: Duration = Duration::from_secs(3);
 
-/// The newest step of each attempt that runs on this worker.
+/// The newest step of each attempt that runs on this node, or on a worker that is attached to it.
 #[derive(Debug, Default)]
 pub struct ProgressBoard {
     // One entry an attempt, so bounded by the slots.
@@ -42,8 +42,9 @@ type Attempts = BTreeMap<(JobId, FencingToken), watch::Sender<Option<EngineStep>
 impl ProgressBoard {
     /// Opens an attempt; it closes, and its watchers with it, when the writer is dropped.
     pub fn begin(self: &Arc<Self>, job: JobId, token: FencingToken) -> ProgressWriter {
-        self.lock().insert((job, token), watch::Sender::new(None));
-        ProgressWriter { board: self.clone(), attempt: (job, token) }
+        let newest = watch::Sender::new(None);
+        self.lock().insert((job, token), newest.clone());
+        ProgressWriter { board: self.clone(), attempt: (job, token), newest }
     }
 
     /// Watches an attempt, with previews or without; none when it does not run here.
@@ -72,20 +73,23 @@ impl ProgressBoard {
 pub struct ProgressWriter {
     board: Arc<ProgressBoard>,
     attempt: (JobId, FencingToken),
+    newest: watch::Sender<Option<EngineStep>>,
 }
 
 impl ProgressWriter {
     /// Replaces the newest step.
     pub fn publish(&self, step: EngineStep) {
-        if let Some(newest) = self.board.lock().get(&self.attempt) {
-            newest.send_replace(Some(step));
-        }
+        self.newest.send_replace(Some(step));
     }
 }
 
 impl Drop for ProgressWriter {
     fn drop(&mut self) {
-        self.board.lock().remove(&self.attempt);
+        let mut attempts = self.board.lock();
+        // A worker's next session may have opened the attempt again.
+        if attempts.get(&self.attempt).is_some_and(|open| open.same_channel(&self.newest)) {
+            attempts.remove(&self.attempt);
+        }
     }
 }
 
@@ -111,6 +115,7 @@ impl ProgressFollower {
     /// stream ends with the attempt, or when the node does not answer for ten seconds; it never
     /// fails. A worker that has not begun is waited for. Drop the stream when the lease has ended.
     /// Steps have previews only where they are asked for: those who do not ask are sent no pixels.
+    /// An ephemeral worker is followed on whichever node it is attached to.
     pub fn follow(
         &self,
         job: JobId,
@@ -135,15 +140,50 @@ impl ProgressFollower {
         node: NodeId,
         previews: bool,
     ) -> Option<Steps> {
-        let address = {
-            let status = self.status.borrow();
-            if node == status.node {
-                return Some(self.board.watch(job, token, previews)?.map(Ok).boxed());
+        let (own, addresses) = self.sources(node);
+        if own && let Some(steps) = self.board.watch(job, token, previews) {
+            return Some(steps.map(Ok).boxed());
+        }
+        let ask = |address| self.ask(address, (job, token), previews);
+        let mut replies: FuturesUnordered<_> = addresses.into_iter().map(ask).collect();
+        while let Some(reply) = replies.next().await {
+            if reply.is_some() {
+                return reply;
             }
-            let of_member = status.addresses.get(&node).cloned();
-            let of_node = || self.view.borrow().state.node(node).map(|node| node.address.clone());
-            of_member.or_else(of_node)?
-        };
+        }
+        None
+    }
+
+    /// Returns whether this node may have a worker's steps, and the addresses of the others that may.
+    fn sources(&self, worker: NodeId) -> (bool, Vec<String>) {
+        let state = self.view.borrow().state.clone();
+        let status = self.status.borrow();
+        if worker == status.node {
+            return (true, Vec::new());
+        }
+        if state.admission(worker).is_some() {
+            let is_witness = |node| state.node(node).is_some_and(|it| it.witness);
+            let others = status.addresses.iter();
+            let others = others.filter(|(node, _)| **node != status.node && !is_witness(**node));
+            return (true, others.map(|(_, address)| address.clone()).collect());
+        }
+        let of_node = state.node(worker).map(|node| &node.address);
+        (false, status.addresses.get(&worker).or(of_node).cloned().into_iter().collect())
+    }
+
+    /// Whether an ephemeral worker still holds a lease, so that its steps go on elsewhere.
+    fn may_have_moved(&self, (job, token): (JobId, FencingToken)) -> bool {
+        let state = &self.view.borrow().state;
+        let lease = state.job(job).and_then(|job| job.lease());
+        lease.is_some_and(|lease| lease.token == token && state.admission(lease.node).is_some())
+    }
+
+    async fn ask(
+        &self,
+        address: String,
+        (job, token): (JobId, FencingToken),
+        previews: bool,
+    ) -> Option<Steps> {
         let mut peer = self.lines.peer(&address, Purpose::Control).ok()?;
         let request = WatchProgressRequest {
             job: job.to_bytes().to_vec().into(),
@@ -212,11 +252,11 @@ impl Following {
                         self.retries_left = RETRIES_MAX;
                         return Some((step, self));
                     }
-                    Some(Err(_)) => {
+                    None if !self.follower.may_have_moved(self.attempt) => return None,
+                    Some(Err(_)) | None => {
                         self.steps = None;
                         self.pause().await?;
                     }
-                    None => return None,
                 }
             }
         })

@@ -37,6 +37,16 @@ async fn a_slow_watcher_sees_the_newest_step_and_the_end() {
     assert!(peer.board.watch(JOB, TOKEN, false).is_none());
 }
 
+#[tokio::test]
+async fn a_replaced_writer_does_not_close_the_attempt_of_the_next() {
+    let board = std::sync::Arc::<atelier_cluster::progress::ProgressBoard>::default();
+    let (replaced, writer) = (board.begin(JOB, TOKEN), board.begin(JOB, TOKEN));
+    drop(replaced);
+    writer.publish(step(1));
+    let mut steps = board.watch(JOB, TOKEN, false).expect("it is open");
+    assert_eq!(steps.next().await, Some(step(1)));
+}
+
 #[tokio::test(start_paused = true)]
 async fn whoever_comes_before_the_worker_waits_but_not_for_ever() {
     let cluster = PerfectCluster::new(Leads::Everyone);
