@@ -308,6 +308,19 @@ const RPCS: &[(&str, Permission)] = &[
     ("/atelier.peer.v1.Inventory/FindArtifacts", Node),
     ("/atelier.peer.v1.Credentials/Inspect", Node),
     ("/atelier.peer.v1.Relay/Attach", Node),
+    // The service checks a worker key or the node credential itself, before it reads the body.
+    ("/atelier.peer.v1.Workers/Enroll", Open),
+    ("/atelier.peer.v1.Workers/Attach", Open),
+    ("/atelier.peer.v1.Workers/Report", Open),
+    ("/atelier.peer.v1.Workers/PutImage", Open),
+    ("/atelier.peer.v1.Workers/GetImage", Open),
+    ("/atelier.peer.v1.Workers/SaveCheckpoint", Open),
+    ("/atelier.peer.v1.Workers/LoadCheckpoint", Open),
+    ("/atelier.peer.v1.Workers/GetFileOutline", Open),
+    ("/atelier.peer.v1.Workers/GetFilePiece", Open),
+    ("/atelier.peer.v1.Workers/BeginFile", Open),
+    ("/atelier.peer.v1.Workers/PutFilePiece", Open),
+    ("/atelier.peer.v1.Workers/FinishFiles", Open),
 ];
 
 #[cfg(test)]

@@ -39,6 +39,7 @@ mod upstream;
 mod votes;
 mod worker;
 mod worker_directory;
+mod worker_service;
 
 #[doc(hidden)]
 pub use crate::legacy::in_peer::grpc_server;
@@ -248,7 +249,7 @@ impl Peer {
         let archiver = shared.archiver(&config.cluster, &outside, proposer.clone());
         loops.extend(archiver.clone().map(|it| Task::spawn("archiver", |stop| it.run(stop))));
         let (upkeep, leaves) = (Arc::new(raft.clone()), [&leaving, &closing]);
-        let gateway = shared.gateway(config, &outside, proposer, leaves, upkeep, archiver);
+        let gateway = shared.gateway(config, &outside, proposer.clone(), leaves, upkeep, archiver);
         let gateway = Arc::new(gateway.with_mute(mute));
         let readiness = Readiness { health: health.clone(), gateway: gateway.clone() };
         let started = Arc::<AtomicBool>::default();
@@ -257,6 +258,7 @@ impl Peer {
             raft: raft.service(),
             peer: shared.peer_service(config, &outside, gateway::door(config, &gateway)),
             relay: shared.relay_service(config),
+            workers: shared.worker_service(config, &outside, proposer, &gateway, &leaving),
             models: shared.models.clone(),
             artifacts: shared.artifacts.clone(),
             peers: bootstrap::others_of(config),

@@ -46,7 +46,7 @@ const EDGES: &[(&str, &str, &str)] = &[
         "peer",
         "api artifacts auth backup blobs cluster engine fleet http metrics net ports proto raft \
          state storage upstream",
-        "testing",
+        "codec testing",
     ),
     (
         "node",

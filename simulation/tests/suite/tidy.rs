@@ -118,7 +118,7 @@ fn only_fuzz_targets_include_modules_by_path() {
 }
 
 /// The library crates of a node, by directory below `node/`.
-const NODE_CRATES: [&str; 23] = [
+const NODE_CRATES: [&str; 24] = [
     "api",
     "artifacts",
     "auth",
@@ -127,6 +127,7 @@ const NODE_CRATES: [&str; 23] = [
     "cluster",
     "codec",
     "engine",
+    "fleet",
     "http",
     "http-compat",
     "http-core",

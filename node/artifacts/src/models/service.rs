@@ -26,7 +26,7 @@ impl Models {
         FilesServer::new(FilesService(self.clone()))
     }
 
-    /// Returns a file's outline from this node, or else from a peer. The request's cluster is ignored.
+    /// Returns a file's outline from this node, or else from a peer. It ignores `cluster`.
     ///
     /// # Errors
     /// NOT_FOUND if no node that responds has the file.
@@ -75,7 +75,8 @@ impl Models {
             }
         }
         Err(Status::not_found(
-            "no reachable node has the file; start a node that has it, or add the model or LoRA again",
+            "no reachable node has the file; start a node that has it, or add the model or \
+             LoRA again",
         ))
     }
 }

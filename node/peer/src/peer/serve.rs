@@ -16,6 +16,7 @@ use atelier_artifacts::Artifacts;
 use atelier_artifacts::models::Models;
 use atelier_cluster::peer_service::PeerService;
 use atelier_cluster::proposer::COMMANDS_TOGETHER_MAX;
+use atelier_fleet::service::WorkerService;
 use atelier_http::{
     Bounds, HttpState, Inference, Intake, Probes, Senders, arriving, authorize_grpc,
 };
@@ -75,6 +76,7 @@ pub(super) struct Services {
     pub(super) raft: RaftServer<RaftService>,
     pub(super) peer: PeerService,
     pub(super) relay: RelayService,
+    pub(super) workers: WorkerService,
     pub(super) models: Option<Arc<Models>>,
     pub(super) artifacts: Arc<Artifacts>,
     /// The addresses of the other nodes in the configuration.
@@ -92,6 +94,7 @@ pub(super) struct Servers {
     pub(super) front: HttpState,
     pub(super) sockets: Option<Sockets>,
     policy: Task,
+    workers: Task,
 }
 
 /// Where something listens, and what.
@@ -131,6 +134,7 @@ pub(super) fn start(
         raft,
         peer,
         relay,
+        workers,
         models,
         artifacts,
         peers: others,
@@ -148,13 +152,14 @@ pub(super) fn start(
     let front = HttpState::new(gateway.clone(), probes);
     let front = front.with_access(listen.cors_origins, listen.trusted_proxies);
     let mute = gateway.mute_state();
-    let (routes, reporter) = routes(peers, relay, gateway.clone(), front.clone())?;
+    let (routes, reporter) = routes(peers, relay, workers.clone(), gateway.clone(), front.clone())?;
     let open = listeners.map(|listeners| open(listeners, tls, routes.clone(), front.clone(), mute));
     let sockets = open.transpose()?;
     let policy = Task::spawn("access policy", |stop| async move {
         stop.run_until_cancelled(gateway.track_policy(&others)).await;
     });
-    Ok((Servers { routes, front, sockets, policy }, reporter))
+    let workers = Task::spawn("workers", |stop| workers.run(stop));
+    Ok((Servers { routes, front, sockets, policy, workers }, reporter))
 }
 
 fn open(
@@ -192,6 +197,7 @@ impl Servers {
     /// Lets nobody in any more, and waits for those within, not for long.
     pub(super) async fn end(self) {
         self.policy.end().await;
+        self.workers.end().await;
         let Some(Sockets { grpc, http, .. }) = self.sockets else { return };
         grpc.stop.cancel();
         http.stop.cancel();
@@ -203,6 +209,7 @@ impl Servers {
 fn routes(
     peers: Routes,
     relay: RelayService,
+    workers: WorkerService,
     gateway: Arc<Gateway>,
     front: HttpState,
 ) -> Result<(Routes, HealthReporter), StartError> {
@@ -238,7 +245,8 @@ fn routes(
         routes.into_axum_router().reset_fallback().layer(from_fn_with_state(intake, arriving))
     };
     let peers = apart(peers, Senders::Peers);
-    // Relays have their own capacity, so that they never take it from Raft.
+    // Relays and workers have their own capacity, so that they never take it from Raft.
+    let peers = peers.merge(apart(Routes::new(workers), Senders::Peers));
     let peers = peers.merge(apart(Routes::new(relay.server()), Senders::Peers));
     let probes = apart(Routes::new(health), Senders::Probes);
     let all = clients.merge(peers).merge(probes).layer(authorize).layer(muted);

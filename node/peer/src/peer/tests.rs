@@ -4,6 +4,7 @@ mod access;
 mod deploy;
 mod doors;
 mod keys;
+mod workers;
 
 use super::*;
 use crate::config::Member;

@@ -14,7 +14,7 @@ use axum::response::Response;
 use prost::Message;
 use tower::ServiceExt;
 
-const TOKEN: &str = "the token of a closed cluster";
+pub(super) const TOKEN: &str = "the token of a closed cluster";
 /// Seeds of keys. The seed of a valid key is the number of its role.
 const EXPIRED: u8 = 8;
 const UNKNOWN: u8 = 9;
@@ -72,7 +72,7 @@ struct Method {
     name: String,
 }
 
-fn rpcs() -> Vec<String> {
+pub(super) fn rpcs() -> Vec<String> {
     let sets = [
         atelier_proto::DESCRIPTORS,
         tonic_health::pb::FILE_DESCRIPTOR_SET,
@@ -89,7 +89,7 @@ fn rpcs() -> Vec<String> {
     paths
 }
 
-fn secret(seed: u8) -> String {
+pub(super) fn secret(seed: u8) -> String {
     new_key(&[seed; 40])
 }
 
@@ -201,7 +201,8 @@ async fn every_route_and_rpc_has_a_rule_and_enforces_it() {
     for (method, path, status) in [("GET", "/index.html", 200), ("OPTIONS", "/api/v1/jobs", 204)] {
         assert_eq!(send(&node, method, path, "", "").await.status(), status, "{method} {path}");
     }
-    for path in rpcs() {
+    // `Workers` has its own credentials, and its own test.
+    for path in rpcs().into_iter().filter(|path| !path.starts_with(workers::SERVICE)) {
         let rule = Rule::of_rpc(&path).unwrap_or_else(|| panic!("{path} has no row in rules.rs"));
         for (key, expected) in expectations(rule) {
             let header = ("authorization", &*format!("Bearer {key}"));
