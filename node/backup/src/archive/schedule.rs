@@ -1,7 +1,7 @@
 //! Decides which jobs a node archives next, and how long it waits after a failure.
 
 use atelier_ports::RaftStatus;
-use atelier_state::{Job, JobId, LogIndex, State, features};
+use atelier_state::{Job, JobId, LogIndex, NodeId, State, features};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -60,8 +60,7 @@ impl Schedule {
         let due = state.archive_backlog().take_while(own).filter(is_due);
         let mut window: Vec<&Job> = due.take(WINDOW_JOBS).collect();
         if !raft.is_leader {
-            let rank = state.nodes().take_while(|(node, _)| *node < raft.node).count();
-            let start = window.len() * (rank + 1) / (state.nodes().count() + 2);
+            let start = start_of(raft.node, state, window.len());
             window.rotate_left(start);
         }
         window.into_iter().take(JOBS_AT_ONCE).cloned().collect()
@@ -90,5 +89,37 @@ impl Schedule {
         let tried = self.tried.iter();
         let failed = tried.filter_map(|(key, (it, why))| Some((it.until, key.0, why.as_ref()?)));
         failed.max().map(|(_, job, failure)| format!("job {job}: {failure}"))
+    }
+}
+
+/// Returns where in the window a follower begins, so that the members take different jobs.
+fn start_of(own: NodeId, state: &State, jobs: usize) -> usize {
+    let members = || state.nodes().map(|(node, _)| node).filter(|node| !state.is_ephemeral(*node));
+    let rank = members().take_while(|node| *node < own).count();
+    jobs * (rank + 1) / (members().count() + 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use atelier_state::fleet::{Admission, Enrollment, FleetChange};
+    use atelier_state::{AllocateNode, Command, RaiseFeatures};
+
+    #[test]
+    fn workers_do_not_push_the_members_to_the_same_jobs() {
+        let mut state = State::new();
+        for id in 1..=3 {
+            let address = format!("http://node-{id}:1");
+            state.apply(LogIndex(id), &Command::AllocateNode(AllocateNode { address }));
+        }
+        let level = features::WORKER_CLIENTS;
+        state.apply(LogIndex(4), &Command::RaiseFeatures(RaiseFeatures { level }));
+        for nonce in 0..100 {
+            let admission = Admission::new(None, [0; 32]);
+            let worker = Enrollment::new(admission, nonce, "gpu".to_owned(), String::new());
+            state.apply(LogIndex(5), &Command::ChangeFleet(FleetChange::Enroll(worker)));
+        }
+        assert_eq!(state.nodes().count(), 103);
+        assert_eq!([1, 2, 3].map(|id| start_of(NodeId(id), &state, 50)), [10, 20, 30]);
     }
 }
