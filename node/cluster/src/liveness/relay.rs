@@ -34,12 +34,16 @@ struct Currency {
 impl LivenessTable {
     /// Passes a worker's heartbeat on with this node's next one. It replaces any earlier one.
     ///
-    /// The first heartbeat of a worker, and the end of its stream, do not wait for the usual time.
+    /// The first heartbeat of a worker, the end of its stream, and the news that an engine is unfit
+    /// do not wait for the usual time.
     pub fn relay(&self, heartbeat: RelayedHeartbeat) {
-        let (node, detached) = (NodeId(heartbeat.node), heartbeat.detached);
+        let news = |it: &RelayedHeartbeat| {
+            (it.detached, it.status.as_ref().is_some_and(|status| status.unfit_engines > 0))
+        };
+        let (node, newest) = (NodeId(heartbeat.node), news(&heartbeat));
         let relayed = Relayed { heartbeat, taken_at: None };
         let before = lock(&self.relay.heartbeats).insert(node, relayed);
-        if before.is_none_or(|before| before.heartbeat.detached != detached) {
+        if before.is_none_or(|before| news(&before.heartbeat) != newest) {
             self.relay.urgent.notify_one();
         }
     }
@@ -130,12 +134,18 @@ mod tests {
     }
 
     #[test]
-    fn only_attaching_and_detaching_are_urgent() {
+    fn only_attaching_detaching_and_an_unfit_engine_are_urgent() {
         let table = table();
         let detached = RelayedHeartbeat { detached: true, ..heartbeat(7, 0) };
-        for (relayed, is_urgent) in
-            [(heartbeat(7, 1), true), (heartbeat(7, 1), false), (detached.clone(), true)]
-        {
+        let status = Some(WorkerStatus { unfit_engines: 1, ..WorkerStatus::default() });
+        let unfit = RelayedHeartbeat { status, ..heartbeat(7, 1) };
+        for (relayed, is_urgent) in [
+            (heartbeat(7, 1), true),
+            (heartbeat(7, 1), false),
+            (unfit.clone(), true),
+            (unfit, false),
+            (detached.clone(), true),
+        ] {
             table.relay(relayed);
             assert_eq!(table.relay_is_urgent().now_or_never().is_some(), is_urgent);
         }

@@ -55,6 +55,10 @@ pub(super) async fn watch(remote: &Remote, is_repairing: impl Fn() -> bool) -> W
         ready.mark_unchanged();
         let (engines, part) = (engine.engines(), remote.part.borrow().clone());
         remote.restarts.fetch_add(restarts(&before, &engines, &part), Ordering::Relaxed);
+        let unfit = |engines: &[EngineState]| engines.iter().filter_map(error_of).count();
+        if unfit(&engines) > unfit(&before) {
+            remote.became_unfit.notify_one();
+        }
         // A candidate that fails is rolled back, and the loader acts only on a current part.
         let rollout = part.registry.rollout_in_progress();
         let runs_candidate = rollout.is_some_and(|it| part.target == Some(it.plan.to));

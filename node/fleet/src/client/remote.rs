@@ -48,6 +48,8 @@ pub(super) struct Remote {
     /// For the next heartbeat. Further ones are dropped when it is full.
     pub(super) finished: Mutex<Vec<pb::AttemptTimes>>,
     pub(super) restarts: AtomicU64,
+    /// Notified when an engine has become unfit, which is worth a heartbeat of its own.
+    pub(super) became_unfit: Notify,
     pub(super) steps: Arc<Steps>,
     /// Kept while their attempt or rollout lasts.
     pub(super) receipts: Mutex<BTreeMap<Stored, Bytes>>,
@@ -96,6 +98,7 @@ impl Remote {
             followed: Mutex::default(),
             finished: Mutex::default(),
             restarts: AtomicU64::new(0),
+            became_unfit: Notify::new(),
             steps: Arc::default(),
             receipts: Mutex::default(),
             uploads: watch::Sender::new(0),

@@ -230,6 +230,7 @@ impl Attachment {
                 biased;
                 message = self.inbound.message() => break message?,
                 Ok(()) = outbound.signs.changed() => outbound.send_heartbeat(remote),
+                () = remote.became_unfit.notified() => outbound.send_heartbeat(remote),
                 () = &mut outbound.heartbeat_due => outbound.send_heartbeat(remote),
                 () = remote.steps.added.notified(), if may_send_steps => outbound.send_steps(remote),
             }
