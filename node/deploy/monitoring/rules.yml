@@ -187,7 +187,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: '{{ $value }} ephemeral workers are drained or out of rotation, and get no jobs'
-          action: '`atelier doctor` and `atelier member list` name them. Stop their machines, or resume them.'
+          action: '`atelier doctor` and `atelier worker list` name them. Stop their machines, or resume them.'
 
       - alert: AtelierModelsDiffer
         expr: |

@@ -14,8 +14,7 @@ message_catalog! {
          its engines can start";
     pub workers_loading(count) = "workers that are loading their model: {count}";
     pub fix_workers_loading() =
-        "`atelier model status` shows their progress; if there is none, check their network and \
-         disk";
+        "wait; if it takes too long, check their logs, network and disk";
     pub workers_restarting(count) = "workers whose engines keep restarting: {count}";
     pub worker_restarts(node, host, restarts) = "node {node} ({host}), {restarts} times";
     pub fix_workers_restarting() =

@@ -83,7 +83,7 @@ function Content({ current }: { current: Cluster }) {
       {found.length > ROWS_MAX && (
         <p class="hint">
           {texts.moreRows(count(found.length - ROWS_MAX, locale.value))}{" "}
-          <code class="code">atelier member list</code>
+          <code class="code">atelier worker list</code>
         </p>
       )}
     </>

@@ -12,7 +12,7 @@ export const workers: Record<string, string> = {
   fix_workers_unfit:
     "请检查它们的 GPU、驱动和启动参数，或改租其他机器；所有引擎都无法启动时，工作节点会退出",
   workers_loading: "{count} 个工作节点正在加载模型",
-  fix_workers_loading: "可用 `atelier model status` 查看进度；如果没有进展，请检查它们的网络和磁盘",
+  fix_workers_loading: "请等待；如果耗时过长，请检查它们的日志、网络和磁盘",
   workers_restarting: "{count} 个工作节点的引擎反复重启",
   worker_restarts: "节点 {node}（{host}），{restarts} 次",
   fix_workers_restarting: "它们的日志中有各引擎最后的输出；如果持续发生，请更换机器",
