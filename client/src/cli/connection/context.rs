@@ -1,12 +1,13 @@
 //! What every command works with: connection settings, output and default timeouts.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use atelier_client::{Client, Options};
 
 use super::args::Connection;
 use super::retry_notice;
+use super::slow_dns::{LOOKUP_MAX, Names};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::operator;
 use crate::cli::output::printer::Output;
@@ -28,12 +29,13 @@ pub(crate) struct Context {
     /// Why the job that is waited for does not move.
     pause: Mutex<Option<String>>,
     pub(crate) line: LiveLine,
+    names: Arc<Names>,
 }
 
 impl Context {
     pub(crate) fn new(connection: Connection, output: Output) -> Self {
-        let (on_interrupt, pause, line) = Default::default();
-        Self { connection, output, on_interrupt, pause, line }
+        let (on_interrupt, pause, line, names) = Default::default();
+        Self { connection, output, on_interrupt, pause, line, names }
     }
 
     /// Makes a client; a call may take `default`, a watch as long as it needs, unless a timeout
@@ -104,7 +106,22 @@ impl Context {
         endpoints: impl IntoIterator<Item = impl AsRef<str>>,
         options: Options,
     ) -> Result<Client, Failure> {
-        Ok(match self.connection.credential.read()? {
+        let key = self.connection.credential.read()?;
+        let endpoints = Vec::from_iter(endpoints.into_iter().map(|it| it.as_ref().to_owned()));
+        let limit = self.connection.timeout.map_or(LOOKUP_MAX, |timeout| timeout.min(LOOKUP_MAX));
+        if self.names.prepare(&endpoints, limit) {
+            let (names, key) = (self.names.clone(), key.cloned());
+            let patient = Options { connect_timeout: LOOKUP_MAX, ..options.clone() };
+            return Ok(Client::with_dialer(endpoints, options, move |address| {
+                let names = names.clone();
+                let line = patient.line_over(address, move |place| names.clone().connect(place))?;
+                Ok(match &key {
+                    Some(key) => key.authorize(line),
+                    None => line,
+                })
+            })?);
+        }
+        Ok(match key {
             Some(key) => Client::connect_with_key(endpoints, options, key)?,
             None => Client::connect(endpoints, options)?,
         })

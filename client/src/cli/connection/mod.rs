@@ -6,5 +6,6 @@ pub(crate) mod credential;
 pub(crate) mod explain;
 pub(crate) mod reader;
 mod retry_notice;
+mod slow_dns;
 pub(crate) mod tls;
 mod wrong_port;
