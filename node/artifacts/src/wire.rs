@@ -12,6 +12,8 @@ use tonic::{Code, Status};
 
 /// Bytes of one chunk; well below what a message may have.
 pub(crate) const CHUNK_BYTES: usize = 256 * 1024;
+/// Before a busy peer is asked again.
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Why a peer could not be asked, or what it answered.
 #[derive(Debug, thiserror::Error)]
@@ -38,8 +40,27 @@ pub fn chunks_of(bytes: Bytes) -> impl Iterator<Item = Bytes> + Send + 'static {
 }
 
 impl Artifacts {
-    /// Sends an artifact to one peer, which has it on disk when this returns.
+    /// Sends an artifact to one peer, which has it on disk when this returns. A peer that is only
+    /// busy is asked again until the copy deadline, because it may be the last one.
     pub(super) async fn send(
+        &self,
+        to: &Candidate,
+        digest: Digest,
+        bytes: &Bytes,
+    ) -> Result<(), CallError> {
+        let clock = &self.parts.clock;
+        let deadline = clock.now() + self.settings.copy_deadline;
+        loop {
+            match self.send_once(to, digest, bytes).await {
+                Err(CallError::Status(status))
+                    if status.code() == Code::ResourceExhausted && clock.now() < deadline => {}
+                sent => return sent,
+            }
+            clock.sleep(BUSY_PAUSE).await;
+        }
+    }
+
+    async fn send_once(
         &self,
         to: &Candidate,
         digest: Digest,

@@ -49,10 +49,10 @@ pub const LEADER_METADATA: &str = atelier_proto::metadata::LEADER;
 /// RESOURCE_EXHAUSTED, and the other peer tries again.
 const PROPOSALS_IN_FLIGHT_MAX: usize = 256;
 /// Artifacts that arrive at a time, each held in memory. At the brim RESOURCE_EXHAUSTED, and the
-/// other peer asks somebody else.
+/// other peer retries.
 const ARRIVALS_MAX: usize = 8;
-/// For an artifact's turn. A burst of results must not leave some of them with one copy.
-const ARRIVAL_WAIT: Duration = Duration::from_secs(1);
+/// For an artifact's turn, so that a short burst sends no bytes twice.
+const ARRIVAL_WAIT: Duration = Duration::from_millis(250);
 /// Artifacts that leave at a time, each held in memory. At the brim RESOURCE_EXHAUSTED.
 const DEPARTURES_MAX: usize = 16;
 /// For the next chunk of an arriving artifact.

@@ -8,14 +8,15 @@ use atelier_artifacts::{
     KeepError,
 };
 use atelier_cluster::liveness::LivenessTable;
-use atelier_ports::Log;
 use atelier_ports::blob_store::{MemoryShelf, Shelf, ShelfError};
+use atelier_ports::{Log, Purpose};
 use atelier_proto::client::v1::{Source, TextToImage};
 use atelier_state::{
     ArtifactRef, Assign, Cancel, Command, Complete, Digest, FencingToken, JobId, NodeId,
     RegisterNode, Reply, SetNode, Submit,
 };
 use bytes::Bytes;
+use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -197,6 +198,40 @@ async fn a_dead_peer_is_passed_over_and_fewer_copies_are_better_than_none() {
     let kept = lonely[0].peer.artifacts.keep(picture(9, 100)).await.unwrap();
     assert_eq!(kept.holders, [NodeId(1)]);
     end(lonely).await;
+}
+
+#[tokio::test]
+async fn a_busy_peer_is_asked_again_for_the_second_copy() {
+    let (_cluster, disks) = disks(2, &[]).await;
+    let sender = &disks[0].peer;
+    let parts = ArtifactParts {
+        shelf: Arc::new(MemoryShelf::new(sender.clock.clone())),
+        lines: sender.lines.clone(),
+        status: sender.log.status(),
+        view: sender.log.view(),
+        clock: sender.clock.clone(),
+    };
+    let address = parts.status.borrow().addresses[&NodeId(2)].clone();
+    let artifacts = Artifacts::new(parts, ArtifactSettings::new(CLUSTER));
+    let release = CancellationToken::new();
+    let stall = || {
+        let mut peer = sender.lines.peer(&address, Purpose::Control).unwrap();
+        let chunks = stream::pending().take_until(release.clone().cancelled_owned());
+        async move { peer.put_artifact(chunks).await.unwrap_err().code() }
+    };
+    // Eight take every place, as the refusal of the ninth shows.
+    let mut stalled: FuturesUnordered<_> = (0..9).map(|_| stall()).collect();
+    assert_eq!(stalled.next().await, Some(tonic::Code::ResourceExhausted));
+    let (kept, ()) = tokio::join!(artifacts.keep(picture(1, 100)), async {
+        // The copy has been refused before the last of these is.
+        for _ in 0..3 {
+            stall().await;
+        }
+        release.cancel();
+    });
+    assert_eq!(kept.unwrap().holders, [NodeId(1), NodeId(2)]);
+    drop(stalled);
+    end(disks).await;
 }
 
 #[tokio::test]
