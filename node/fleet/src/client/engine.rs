@@ -96,16 +96,26 @@ pub(super) fn status(remote: &Remote) -> WorkerStatus {
         count if errors.len() < count => 1,
         _ => 3,
     };
-    let cut = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
     WorkerStatus {
         engine,
-        detail: cut(errors.first().copied().unwrap_or_default()),
-        gpu: cut(&remote.gpu),
+        detail: shortened(errors.first().copied().unwrap_or_default()),
+        gpu: shortened(&remote.gpu),
         restarts: remote.restarts.load(Ordering::Relaxed),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         vitals: remote.engine.as_ref().and_then(|engine| vitals_to_wire(engine.vitals())),
         unfit_engines: errors.len() as u32,
     }
+}
+
+/// Cuts out the middle of a text that is too long, because an engine's error ends with its cause.
+pub(super) fn shortened(text: &str) -> String {
+    const GAP: &str = " … ";
+    if text.len() <= TEXT_BYTES_MAX {
+        return text.to_owned();
+    }
+    let head = &text[..text.floor_char_boundary(TEXT_BYTES_MAX / 4)];
+    let tail_bytes = TEXT_BYTES_MAX - head.len() - GAP.len();
+    [head, GAP, &text[text.ceil_char_boundary(text.len() - tail_bytes)..]].concat()
 }
 
 fn error_of(engine: &EngineState) -> Option<&str> {

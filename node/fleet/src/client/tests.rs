@@ -1,7 +1,7 @@
 //! The decisions of the client: which node to try, which part to keep, and when to end.
 
 use super::connection::{Connection, Dialer};
-use super::engine::{Unfitness, restarts};
+use super::engine::{Unfitness, restarts, shortened};
 use super::enroll::host_label;
 use super::remote::merge;
 use super::search::{Goal, Search};
@@ -155,6 +155,12 @@ fn an_engine_that_was_ready_counts_as_restarted() {
     });
     let before = [ready.clone(), ready.clone(), LOADING];
     assert_eq!(restarts(&before, &[ready, LOADING, unfit()], &Part::default()), 1);
+}
+
+#[test]
+fn a_long_error_keeps_its_cause_in_a_heartbeat() {
+    let text = shortened(&format!("cannot load {}: no CUDA", "猫".repeat(100)));
+    assert!(text.len() <= 256 && text.starts_with("cannot load") && text.ends_with(": no CUDA"));
 }
 
 #[test]
