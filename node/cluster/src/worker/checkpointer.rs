@@ -10,8 +10,20 @@ use atelier_artifacts::checkpoints::{Checkpoint, order_digest};
 use atelier_engine::port::{EngineCheckpoint, EngineState, Output, Resume};
 use atelier_state::job::ArtifactRef;
 use atelier_state::mutants::{self, Mutant};
+use bytes::Bytes;
 use std::convert::Infallible;
+use std::time::Duration;
 use tokio::sync::watch;
+
+/// An image is stored again at this age. Nodes collect one that no job names at twice the age.
+const RENEW_AFTER: Duration = Duration::from_secs(300);
+
+/// A finished image, which the state does not name before the job has succeeded.
+struct Finished {
+    artifact: ArtifactRef,
+    data: Bytes,
+    stored_at: Duration,
+}
 
 /// Carries the checkpoints and the pictures of one attempt.
 pub(super) struct Checkpointer<'a> {
@@ -20,7 +32,7 @@ pub(super) struct Checkpointer<'a> {
     // The newest replaces one that was not yet carried.
     told: watch::Receiver<Option<EngineCheckpoint>>,
     /// Of image 0 and on.
-    kept: Vec<ArtifactRef>,
+    kept: Vec<Finished>,
     /// The first image that this attempt draws.
     first: u32,
 }
@@ -104,7 +116,8 @@ impl<'a> Checkpointer<'a> {
             tracing::warn!(%error, "a checkpoint is not kept");
             return None;
         }
-        let pictures = self.kept.get(..usize::try_from(point.image).expect("a u32 fits"))?.to_vec();
+        let finished = self.kept.get(..usize::try_from(point.image).expect("a u32 fits"))?;
+        let pictures = finished.iter().map(|it| it.artifact.clone()).collect();
         let Assignment { job, token, kind, parameters, .. } = self.assignment;
         let order = order_digest(kind, parameters, &model);
         let checkpoint = Checkpoint { job: *job, token: *token, class, order, point, pictures };
@@ -128,7 +141,7 @@ impl<'a> Checkpointer<'a> {
         pictures: Vec<Output>,
     ) -> Result<Vec<ArtifactRef>, KeepError> {
         self.keep_all(pictures).await?;
-        Ok(std::mem::take(&mut self.kept))
+        Ok(self.kept.drain(..).map(|it| it.artifact).collect())
     }
 
     /// Keeps those pictures, in order from the first one of this drawing, that are not kept yet.
@@ -144,16 +157,33 @@ impl<'a> Checkpointer<'a> {
                 self.keep(picture).await?;
             }
         }
+        self.renew().await
+    }
+
+    /// Stores the images again that may be collected soon, or have been.
+    async fn renew(&mut self) -> Result<(), KeepError> {
+        for number in 0..self.kept.len() {
+            let Finished { artifact, data, stored_at } = &self.kept[number];
+            if self.parts.clock.now().saturating_sub(*stored_at) >= RENEW_AFTER {
+                let renewed = self.store(artifact.media_type.clone(), data.clone()).await?;
+                self.kept[number] = renewed;
+            }
+        }
         Ok(())
     }
 
     async fn keep(&mut self, picture: Output) -> Result<(), KeepError> {
-        let Output { media_type, data, .. } = picture;
-        let bytes = u64::try_from(data.len()).expect("a usize fits");
-        let kept = self.parts.link.store_image(Some(self.lease()), data).await?;
-        let (digest, holders) = (kept.digest, kept.holders);
-        self.kept.push(ArtifactRef { digest, bytes, media_type, holders });
+        let finished = self.store(picture.media_type, picture.data).await?;
+        self.kept.push(finished);
         Ok(())
+    }
+
+    async fn store(&self, media_type: String, data: Bytes) -> Result<Finished, KeepError> {
+        let bytes = u64::try_from(data.len()).expect("a usize fits");
+        let kept = self.parts.link.store_image(Some(self.lease()), data.clone()).await?;
+        let (digest, holders) = (kept.digest, kept.holders);
+        let artifact = ArtifactRef { digest, bytes, media_type, holders };
+        Ok(Finished { artifact, data, stored_at: self.parts.clock.now() })
     }
 
     fn lease(&self) -> LeaseKey {

@@ -264,3 +264,20 @@ async fn resumed_job_has_the_engine_warnings_once_from_their_level_on() {
         assert_eq!(job.engine_warnings, expected, "at level {level}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_image_of_a_long_job_outlasts_a_collection() {
+    let (cluster, peer) = alone();
+    let engine = FakeEngine::new(2, ms(610_000));
+    let _worker = peer.work_as(Some(engine), |settings| settings.checkpoint_steps = 1);
+    cluster.apply(Command::Submit(of_images(2)));
+    cluster.phase(JOB, "leased").await;
+    // The checkpoint of the third step stores the first image, and the fourth step ends the job.
+    tokio::time::sleep(ms(4 * 610_000 - 5_000)).await;
+    assert_eq!(peer.artifacts.collect().await.unwrap(), 1);
+    let job = cluster.phase(JOB, "succeeded").await;
+    assert_eq!(job.artifacts.len(), 2);
+    for image in job.artifacts {
+        peer.artifacts.fetch(image.digest).await.expect("a result has its images");
+    }
+}
