@@ -83,6 +83,12 @@ impl Goal {
 }
 
 impl Artifacts {
+    /// Whether these holders are as many, and in as many regions, as an image should have.
+    pub fn has_enough_copies(&self, holders: &[NodeId]) -> bool {
+        let status = self.parts.status.borrow().clone();
+        self.goal(&status).is_met(holders)
+    }
+
     pub(crate) fn goal(&self, status: &RaftStatus) -> Goal {
         let copies = self.settings.copies.min(status.voters.len().max(1));
         Goal::new(copies, status, &self.parts.view.borrow().state)

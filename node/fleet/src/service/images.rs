@@ -41,12 +41,18 @@ impl Service {
         // The lease may have ended during the upload.
         let (lease, images_max) = allowance(&self.state(), worker, named)?;
         account.count_image((lease, images_max), (digest, bytes), self.parts.clock.now())?;
-        let _turn = self.copying.acquire().await.expect("it is never closed");
+        let turn = self.copying.acquire().await.expect("it is never closed");
         let kept = self.parts.artifacts.keep(data).await;
+        drop(turn);
         let Kept { mut holders, .. } = kept.map_err(|error| {
             tracing::warn!(%worker, %error, "cannot store a worker's image");
             Status::internal("no node can store the image; check their disks with `atelier doctor`")
         })?;
+        // If this node is the one that is cut off, the worker could commit its result through
+        // another, and the majority would have no copy.
+        if !self.parts.artifacts.has_enough_copies(&holders) {
+            self.catch_up().await?;
+        }
         if FeatureBug::EphemeralCopyCounts.is_on() {
             holders = vec![worker, holders[0]];
         }

@@ -100,3 +100,18 @@ async fn a_witness_serves_no_worker_and_is_not_named() {
         stop(node).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_cut_off_gives_no_receipt_for_its_only_copy() {
+    let data = TempDir::new().expect("a directory");
+    let mut nodes = nodes(&data, 3, |_| {}).await;
+    let alone = nodes.remove(1);
+    let worker = Worker::enroll(&alone, key(RENTED), 1).await;
+    let lease = worker.lease(&nodes[0], "app", prompt("a cat")).await;
+    reach(&alone, |state| state.leased_count() == 1).await;
+    for node in nodes.into_iter().rev() {
+        stop(node).await;
+    }
+    assert_eq!(code(worker.put(Some(lease), b"image").await), Some(Code::Unavailable));
+    stop(alone).await;
+}
