@@ -99,7 +99,8 @@ fn allowance(
     named: Option<LeaseKey>,
 ) -> Result<(LeaseKey, usize), Status> {
     if let Some(lease) = named {
-        return Ok((lease, 2 * images_of(leased_job(state, worker, lease)?) + SPARE_IMAGES));
+        let images = images_of(leased_job(state, worker, lease)?).unwrap_or(ARTIFACTS_MAX);
+        return Ok((lease, 2 * images + SPARE_IMAGES));
     }
     // Both versions are probed, and again if an engine restarts.
     let lease = probing(state, worker).map(|lease| (lease, 4 * PROBE_PROMPTS.len()));
@@ -115,8 +116,8 @@ pub(super) fn probing(state: &State, worker: NodeId) -> Option<LeaseKey> {
     is_probing.then(|| probe_lease(rollout.number))
 }
 
-/// Returns how many images a job asks for.
-pub(super) fn images_of(job: &Job) -> usize {
+/// Returns how many images a job asks for; `None` if this node cannot read its parameters.
+pub(super) fn images_of(job: &Job) -> Option<usize> {
     let spec = JobSpec::decode(&job.submit.kind, &job.submit.parameters);
-    spec.map_or(ARTIFACTS_MAX, |spec| spec.images.max(1) as usize)
+    spec.ok().map(|spec| spec.images.max(1) as usize)
 }

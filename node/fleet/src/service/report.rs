@@ -162,9 +162,9 @@ impl Review<'_> {
     }
 
     fn correct_result(&self, complete: &mut Complete) -> Result<(), String> {
-        let (most, got) = (images::images_of(self.job(complete.job)?), complete.artifacts.len());
-        if got > most {
-            return Err(format!("artifacts: expected at most {most}, got {got}"));
+        let (asked, got) = (images::images_of(self.job(complete.job)?), complete.artifacts.len());
+        if let Some(asked) = asked.filter(|asked| *asked != got) {
+            return Err(format!("artifacts: expected {asked}, got {got}"));
         }
         let lease = (complete.job, complete.token);
         self.signer.check(lease, complete.artifacts.iter(), self.receipts)?;

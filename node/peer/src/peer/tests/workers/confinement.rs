@@ -171,3 +171,19 @@ async fn only_the_cluster_token_brings_a_model_and_only_the_first() {
     }
     stop(node).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_result_has_as_many_images_as_its_job_asks_for() {
+    let data = TempDir::new().expect("a directory");
+    let node = closed_node(&data).await;
+    let worker = Worker::enroll(&node, key(RENTED), 1).await;
+    let lease = worker.lease(&node, "app", wire::TextToImage { images: 2, ..prompt("cats") }).await;
+    let (first, receipt) = worker.put(Some(lease), b"first").await.expect("stored");
+    let (second, other) = worker.put(Some(lease), b"second").await.expect("stored");
+    let receipts = [receipt, other];
+    assert!(is_invalid(
+        &worker.report(&complete(lease, vec![first.clone()]), &receipts[..1]).await
+    ));
+    assert_eq!(worker.report(&complete(lease, vec![first, second]), &receipts).await, Reply::Done);
+    stop(node).await;
+}
