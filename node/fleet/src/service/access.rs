@@ -138,8 +138,8 @@ pub(super) fn unknown_key() -> Status {
 
 pub(super) fn removed(worker: NodeId) -> Status {
     Status::failed_precondition(format!(
-        "the cluster has no worker {worker}: an operator removed it, or it was unreachable for \
-         members.ephemeral_ttl_s; start it again to rejoin"
+        "the cluster has no worker {worker}: an operator removed it, it was unreachable for \
+         members.ephemeral_ttl_s, or the cluster was restored; start it again to rejoin"
     ))
 }
 
