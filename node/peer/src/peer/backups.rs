@@ -10,7 +10,7 @@ use atelier_cluster::models::is_first_model_pending;
 use atelier_metrics::metrics::Metrics;
 use atelier_ports::Log;
 use atelier_raft::RaftNode;
-use atelier_state::State;
+use atelier_state::{Node, NodeId, State};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -51,11 +51,19 @@ impl Destinations {
             let bucket = BucketParts { store, models: models.clone(), report };
             let engine = outside.engine.clone().filter(|_| !config.engine.upstream.is_set());
             let (liveness, clock) = (liveness.clone(), outside.clock.clone());
+            let status = raft.status();
             let is_pending = move |state: &State| {
                 // Only the leader receives heartbeats.
                 let liveness = liveness.get();
                 let runs_engine = |node| liveness.vitals(clock.now(), node).memory > 0;
-                is_first_model_pending(state, engine.as_deref(), runs_engine)
+                // The state shows nothing of a member's engine until that member has registered.
+                let is_starting = |node: &NodeId| {
+                    !state.node(*node).is_some_and(Node::is_registered)
+                        && liveness.is_alive(clock.now(), *node)
+                };
+                let may_bring_model = state.registry().active.is_none()
+                    && status.borrow().addresses.keys().any(is_starting);
+                may_bring_model || is_first_model_pending(state, engine.as_deref(), runs_engine)
             };
             BucketBackups::new(parts, bucket, settings.clone(), cluster.clone())
                 .with_pending_model(is_pending)
