@@ -165,19 +165,31 @@ impl Gateway {
         if let Some(node) = self.awaited_at(&address) {
             return self.member_once(node, |_| true).await;
         }
-        let node = match announced(&self.view().state, &address) {
-            Some(node) => node,
-            None => {
-                let allocate = Command::AllocateNode(AllocateNode { address: address.clone() });
-                self.allocate(allocate, &address, deadline).await?
-            }
-        };
+        let node = self.id_for(&address, deadline).await?;
         let act = format!("add node {node} at {address}");
         let change = Change::AddLearner(node, address);
         let change = self.parts.leader.change(&change, false, deadline);
         self.recorded(act, (author, deadline), change).await?;
         tracing::info!(node = node.0, "learner added");
         self.member_once(node, |status| status.learners.contains(&node)).await
+    }
+
+    /// Returns the id that is reserved for an address, or else a new one.
+    ///
+    /// The state does not know a founding member before it registers, and may give its id away. That
+    /// member then overwrites the record, and the new one needs another id.
+    async fn id_for(&self, address: &str, deadline: Duration) -> Result<NodeId, Status> {
+        let members = self.raft_status().addresses;
+        let is_free = |node: &NodeId| members.get(node).is_none_or(|known| known == address);
+        let mut reserved = announced(&self.view().state, address).find(is_free);
+        // Ids rise, so this passes each member at most once.
+        loop {
+            if let Some(node) = reserved {
+                return Ok(node);
+            }
+            let allocate = Command::AllocateNode(AllocateNode { address: address.to_owned() });
+            reserved = Some(self.allocate(allocate, address, deadline).await?).filter(is_free);
+        }
     }
 
     async fn allocate(
@@ -357,8 +369,8 @@ impl Gateway {
     }
 }
 
-/// A node that was allocated for an address and has not come there yet; to add it again changes nothing.
-fn announced(state: &State, address: &str) -> Option<NodeId> {
-    let mut nodes = state.nodes().filter(|(_, node)| node.address == address);
-    nodes.find(|(_, node)| !node.is_registered()).map(|(id, _)| id)
+/// The nodes that were allocated for an address and have not come there yet; to add one again changes nothing.
+fn announced(state: &State, address: &str) -> impl Iterator<Item = NodeId> {
+    let nodes = state.nodes().filter(move |(_, node)| node.address == address);
+    nodes.filter(|(_, node)| !node.is_registered()).map(|(id, _)| id)
 }

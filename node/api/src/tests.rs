@@ -343,6 +343,18 @@ async fn who_waits_long_for_a_turn_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_member_does_not_get_the_id_of_a_founder_that_has_not_registered() {
+    let world = world();
+    world.submit().await;
+    world.log.status.send_modify(|status| {
+        status.addresses.extend([2, 3].map(|id| (NodeId(id), format!("http://founder-{id}:1"))));
+    });
+    let add = wire::AddMemberRequest { address: "http://127.0.0.1:9001".to_owned(), author: None };
+    let added = Atelier::add_member(&world.gateway, Request::new(add)).await.expect("added");
+    assert_eq!(added.into_inner().node, 4);
+}
+
+#[tokio::test(start_paused = true)]
 async fn members_are_added_promoted_and_removed() {
     let world = world();
     world.submit().await;
