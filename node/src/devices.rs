@@ -294,9 +294,12 @@ mod tests {
         assert_eq!(card.as_deref(), Some("GPU-7"));
         let command = command.expect("a card that is there");
         let told = command.as_std().get_envs().map(|(name, value)| {
-            format!("{}={}", name.display(), value.unwrap_or_default().display())
+            format!("{}={}", name.display(), value.unwrap_or("(removed)".as_ref()).display())
         });
         let expected = [
+            "ATELIER_CLUSTER_TOKEN=(removed)",
+            "ATELIER_CLUSTER_TOKEN_SECONDARY=(removed)",
+            "ATELIER_WORKER_TOKEN=(removed)",
             "CUDA_CACHE_PATH=/data/cache/driver",
             "CUDA_DEVICE_ORDER=PCI_BUS_ID",
             "CUDA_VISIBLE_DEVICES=GPU-7",
