@@ -53,7 +53,7 @@ struct Watched {
     phase: (RolloutPhase, u64),
     since: Duration,
     rollout_since: Duration,
-    /// The last node id that had been given. A worker with a higher one is a newcomer.
+    /// The last node id that had been given. A worker with a higher one is new.
     last_id: u64,
 }
 
@@ -111,7 +111,7 @@ impl Rollouts {
             return Vec::from_iter(majority.map(RegistryChange::Follow));
         }
         let Some(rollout) = registry.rollout_in_progress() else { return Vec::new() };
-        let (round, newcomers) = self.round(at, state, rollout, liveness);
+        let (round, new_workers) = self.round(at, state, rollout, liveness);
         let is_alone = rollout.canary.is_some() && round.stable_nodes().next().is_none();
         self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(at.now));
         let is_stranded = self.alone_since.is_some_and(|it| at.now.saturating_sub(it) > ALONE_MAX);
@@ -123,16 +123,18 @@ impl Rollouts {
             steps.extend(round.time_out());
         }
         if steps.is_empty() && rollout.phase == RolloutPhase::Switching {
-            // A newcomer starts on the candidate, so the nodes that are left to switch only get
-            // fewer.
-            steps.extend(newcomers.difference(&rollout.switched).copied().map(RolloutStep::Switch));
+            // A new worker starts on the candidate, so the number of nodes that are left to switch
+            // only falls.
+            steps.extend(
+                new_workers.difference(&rollout.switched).copied().map(RolloutStep::Switch),
+            );
         }
         let advance = |step| RegistryChange::Advance(rollout.number, step);
         steps.into_iter().take(SWITCHES_MAX).map(advance).collect()
     }
 
-    /// Returns who takes part, and apart from them the newcomers that the phase would have to wait
-    /// for.
+    /// Returns the nodes that take part and, separately, the new workers that the phase would have
+    /// to wait for.
     fn round<'a>(
         &mut self,
         at: Moment,
@@ -141,7 +143,7 @@ impl Rollouts {
         liveness: &Liveness,
     ) -> (Round<'a>, BTreeSet<NodeId>) {
         let watched = self.watch(at.now, state, rollout);
-        let is_newcomer = |node: &NodeId| {
+        let is_new_worker = |node: &NodeId| {
             let is_ready = match rollout.phase {
                 RolloutPhase::Fetching => stores(state, rollout, *node),
                 RolloutPhase::Switching => {
@@ -152,7 +154,8 @@ impl Rollouts {
             !is_ready && node.0 > watched.last_id && state.admission(*node).is_some()
         };
         let seen = self.seen_within(at.now, ABSENCE_MAX).filter(|it| takes_part(state, *it));
-        let (newcomers, all): (BTreeSet<NodeId>, BTreeSet<NodeId>) = seen.partition(is_newcomer);
+        let (new_workers, all): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
+            seen.partition(is_new_worker);
         let present = self.without_late_workers(at.now, state, rollout, all.clone());
         let (alive, late) = (&liveness.alive(at.now, state) & &present, &all - &present);
         // By the cluster's clock or by this leader's own observation.
@@ -162,7 +165,7 @@ impl Rollouts {
         };
         let elapsed = age_of(rollout.phase_ms, watched.since);
         let age = age_of(rollout.started_ms, watched.rollout_since);
-        (Round { state, rollout, present, alive, late, elapsed, age }, newcomers)
+        (Round { state, rollout, present, alive, late, elapsed, age }, new_workers)
     }
 
     /// Leaves out the ephemeral workers that have kept the rollout waiting for `members.ephemeral_ttl_s`.

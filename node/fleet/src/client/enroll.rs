@@ -6,7 +6,7 @@ use super::{WorkerEnd, WorkerOptions, WorkerParts};
 use atelier_ports::Purpose;
 use atelier_proto::peer::v1::{EnrollReply, EnrollRequest};
 use atelier_state::fleet::worker_address;
-use atelier_state::limits::SLOTS_MAX;
+use atelier_state::limits::{HOST_BYTES_MAX, SLOTS_MAX};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,6 @@ use tonic::Status;
 const TIMEOUT: Duration = Duration::from_secs(120);
 const HEDGE: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(4);
-/// As `EnrollRequest.host` allows.
-const HOST_BYTES_MAX: usize = 63;
 
 /// A worker that has its id.
 pub(super) struct Enrolled {

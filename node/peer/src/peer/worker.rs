@@ -16,7 +16,7 @@ use atelier_metrics::metrics::Metrics;
 use atelier_net::system::{SystemClock, SystemEntropy};
 use atelier_ports::Clock;
 use atelier_proto::worker_token::WorkerToken;
-use atelier_state::limits::{FEATURES, HOST_BYTES_MAX};
+use atelier_state::limits::FEATURES;
 use probes::Probes;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -150,7 +150,8 @@ impl Process {
         parts.traces.clone_from(&instruments.traces);
         parts.census = Arc::new(move |begun: &_| metrics.began(begun, clock.wall_ms()));
         let mut options = WorkerOptions::new(access.addresses.clone(), access.credential());
-        options.host = host_name(&std::fs::read_to_string(HOST_NAME_FILE).unwrap_or_default());
+        let host = std::fs::read_to_string(HOST_NAME_FILE).unwrap_or_default();
+        host.trim().clone_into(&mut options.host);
         options.region.clone_from(&config.region);
         (options.slots, options.gpu, options.features) = (config.engine.slots, gpu, FEATURES);
         let started = RemoteWorker::start(parts, options).await;
@@ -174,25 +175,5 @@ impl Process {
             }
             self.clock.sleep(if is_ready { POLL_READY } else { POLL_UNREADY }).await;
         }
-    }
-}
-
-/// Returns a host name in the form that the cluster accepts.
-fn host_name(raw: &str) -> String {
-    let plain = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c } else { '-' };
-    let name: String = raw.trim().chars().map(plain).take(HOST_BYTES_MAX).collect();
-    if name.is_empty() { "worker".to_owned() } else { name }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn any_host_name_becomes_one_that_the_cluster_accepts() {
-        assert_eq!(host_name("gpu-7.example.com\n"), "gpu-7.example.com");
-        assert_eq!(host_name("pod_1 猫"), "pod-1--");
-        assert_eq!(host_name(&"x".repeat(64)).len(), HOST_BYTES_MAX);
-        assert_eq!(host_name("\n"), "worker");
     }
 }

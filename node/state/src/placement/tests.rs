@@ -148,7 +148,7 @@ fn is_slow(state: &State, id: NodeId) -> bool {
     faster > 0 && 2 * faster >= peers.len()
 }
 
-/// Finds the node for one job, and asks the state anew for everything.
+/// Finds the node for one job, and reads everything from the state again.
 fn best_node(state: &State, alive: &BTreeSet<NodeId>, job: &Job) -> Option<NodeId> {
     let rollout = state.registry().rollout.as_ref();
     let rollout = rollout.filter(|it| it.plan.share_percent == 0 || state.has_several_workers());

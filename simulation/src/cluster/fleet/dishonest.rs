@@ -38,7 +38,7 @@ const REQUEST_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(700);
 const IMAGE: &[u8] = b"not what was asked for";
 
-/// A lease, whoever holds it.
+/// A lease of any worker.
 type Lease = (JobId, FencingToken);
 
 /// Issues a key, lets the worker use it for some time, and revokes it. `None` if no key was issued.
