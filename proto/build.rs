@@ -10,6 +10,7 @@ const FILES: &[&str] = &[
     "client/v1/inventory.proto",
     "client/v1/jobs.proto",
     "client/v1/models.proto",
+    "client/v1/pools.proto",
     "client/v1/regions.proto",
     "engine/v1/engine.proto",
     "inference/v2/inference.proto",

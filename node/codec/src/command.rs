@@ -5,7 +5,8 @@
 
 use super::records::{author_from_proto, author_to_proto, change_from_proto, change_to_proto};
 use super::{
-    COMMAND_FORMAT, DecodeError, array, auth, check_format, cluster, fleet, regions, registry,
+    COMMAND_FORMAT, DecodeError, array, auth, check_format, cluster, fleet, pools, regions,
+    registry,
 };
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
@@ -134,6 +135,7 @@ fn level_14_to_proto(command: &Command) -> Kind {
             command: Some(Box::new(command_to_proto(command))),
         })),
         Command::ChangeFleet(change) => fleet::change_to_proto(change),
+        Command::ChangePools(change) => pools::change_to_proto(change),
         Command::Charge(charge) => Kind::Charge(fleet::charge_to_proto(charge)),
         Command::Metered(consumed, command) => Kind::Metered(Box::new(pb::Metered {
             consumed: fleet::consumption_to_proto(*consumed),
@@ -319,7 +321,7 @@ fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
         Kind::Delete(delete) => {
             Command::Delete(delete.jobs.iter().map(accepted_from_proto).collect::<Result<_, _>>()?)
         }
-        _ => return Err(DecodeError::missing("command").newer()),
+        later => Command::pools(pools::change_from_proto(later)?),
     })
 }
 
@@ -342,7 +344,7 @@ fn fail_from_proto(fail: pb::Fail) -> Result<Fail, DecodeError> {
     Ok(Fail { job, token, error, permanent, finished_ms })
 }
 
-fn register_to_proto(register: &RegisterNode) -> pb::RegisterNode {
+pub(crate) fn register_to_proto(register: &RegisterNode) -> pb::RegisterNode {
     pb::RegisterNode {
         node: register.node.0,
         address: register.address.clone(),
@@ -355,7 +357,7 @@ fn register_to_proto(register: &RegisterNode) -> pb::RegisterNode {
     }
 }
 
-fn register_from_proto(register: pb::RegisterNode) -> RegisterNode {
+pub(crate) fn register_from_proto(register: pb::RegisterNode) -> RegisterNode {
     RegisterNode {
         node: NodeId(register.node),
         address: register.address,

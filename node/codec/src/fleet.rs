@@ -57,13 +57,15 @@ fn admission_from_proto(wire: &pb::Admission) -> Result<Admission, DecodeError> 
 }
 
 fn key_to_proto(key: &WorkerKey) -> pb::WorkerKey {
-    let WorkerKey { id, name, created_ms, expires_ms, hash, .. } = key.clone();
-    pb::WorkerKey { id, name, created_ms, expires_ms, hash: Bytes::copy_from_slice(&hash.0) }
+    let WorkerKey { id, name, created_ms, expires_ms, hash, pool, .. } = key.clone();
+    pb::WorkerKey { id, name, created_ms, expires_ms, hash: Bytes::copy_from_slice(&hash.0), pool }
 }
 
 fn key_from_proto(wire: pb::WorkerKey) -> Result<WorkerKey, DecodeError> {
     let hash = Digest(array("key.hash", &wire.hash)?);
-    Ok(WorkerKey::new(wire.id, wire.name, wire.created_ms, wire.expires_ms, hash))
+    let mut key = WorkerKey::new(wire.id, wire.name, wire.created_ms, wire.expires_ms, hash);
+    key.pool = wire.pool;
+    Ok(key)
 }
 
 fn defaults_to_proto(label: String, defaults: ModelDefaults) -> pb::VersionDefaults {

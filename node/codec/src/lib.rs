@@ -14,6 +14,7 @@ pub mod cluster;
 pub mod command;
 pub mod fleet;
 pub mod part;
+pub mod pools;
 pub mod records;
 pub mod regions;
 pub mod registry;

@@ -5,6 +5,7 @@ use super::command::{job, job_bytes};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::RefusalKind as Kind;
 use atelier_proto::peer::v1::reply::Reply as Body;
+use atelier_state::pools::PoolRefusal;
 use atelier_state::usage::KeyLimit;
 use atelier_state::{FencingToken, JobId, LogIndex, NodeId, Refusal, Reply, limits};
 
@@ -80,6 +81,7 @@ fn refusal_to_proto(refusal: &Refusal) -> pb::Refused {
         Refusal::Registry(refusal) => {
             pb::Refused { number: *refusal as u64, ..plain(Kind::Registry) }
         }
+        Refusal::Pool(refusal) => pb::Refused { number: *refusal as u64, ..plain(Kind::Pool) },
         Refusal::AccessRevoked => plain(Kind::AccessRevoked),
         &Refusal::KeyLimitReached { kind, limit, retry_after_s } => {
             let kind = match kind {
@@ -128,6 +130,10 @@ fn refusal_from_proto(refused: pb::Refused) -> Result<Refusal, DecodeError> {
         Kind::Paused => Refusal::Paused,
         Kind::Draining => Refusal::Draining,
         Kind::Registry => Refusal::Registry(super::registry::refusal_from_proto(number)?),
+        Kind::Pool => {
+            let refusal = PoolRefusal::from_number(number);
+            Refusal::Pool(refusal.ok_or_else(|| DecodeError::missing("refused.number"))?)
+        }
         Kind::Unsupported => {
             let level = u32::try_from(number);
             let level = level.map_err(|e| DecodeError::new("refused.number", e.to_string()))?;

@@ -12,6 +12,7 @@
 pub mod gpu;
 mod legacy;
 pub mod model_files;
+pub mod pool;
 pub mod port;
 pub mod process;
 #[cfg(any(test, feature = "testing"))]

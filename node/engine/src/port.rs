@@ -14,6 +14,7 @@ mod work_error;
 pub use work_error::WorkError;
 
 use crate::model_files::ModelFiles;
+use crate::pool::PoolRole;
 use atelier_state::lease::FencingToken;
 use atelier_state::registry::Manifest;
 use atelier_state::{Digest, Warning};
@@ -132,6 +133,11 @@ pub trait Engine: Send + Sync + 'static {
     /// stay [`EngineState::Loading`] until [`Engine::load`].
     fn has_configured_model(&self) -> bool {
         true
+    }
+
+    /// Returns the pool whose jobs it runs, whether or not it is ready. That never changes.
+    fn pool(&self) -> Option<PoolRole> {
+        None
     }
 }
 
@@ -262,13 +268,13 @@ pub struct EngineStep {
     pub preview: Option<Preview>,
 }
 
-/// A small picture of what a picture will be, as PNG. For display only: never logged, kept for none
+/// A small picture of what a picture will be, as PNG or JPEG. For display only: never logged, kept for none
 /// but a caller who interrupts the drawing, and the newest is as good as all.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Preview(Bytes);
 
 impl Preview {
-    /// Takes a PNG; none where it is empty or longer than [`PREVIEW_BYTES_MAX`].
+    /// Takes a PNG or a JPEG; none where it is empty or longer than [`PREVIEW_BYTES_MAX`].
     #[must_use]
     pub fn new(png: Bytes) -> Option<Preview> {
         (1..=PREVIEW_BYTES_MAX).contains(&png.len()).then_some(Preview(png))
@@ -337,7 +343,7 @@ pub struct EngineInfo {
     pub class: String,
     /// The engine's own name for its model: the label of the manifest, if there is one.
     pub model: String,
-    /// The served model whose jobs it runs; `None` for the image queue.
+    /// The served model or the pool whose jobs it runs; `None` for the image queue.
     pub serves: Option<Arc<str>>,
     /// `None` unless it generates images. Probes, checkpoints and speed comparisons require it.
     pub images: Option<ImageDefaults>,

@@ -26,6 +26,7 @@ pub(crate) use validate::{check_limits, check_lora, faults, input_digest};
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
 use atelier_state::limits::{NAME_BYTES_MAX, PARAMETERS_BYTES_MAX};
+use atelier_state::pools::Protocol;
 
 /// The kind of jobs that begin from noise and have no guidance.
 pub const TEXT_TO_IMAGE_KIND: &str = "text_to_image/v1";
@@ -137,11 +138,15 @@ pub enum ParametersError {
     },
 }
 
-/// Returns the input images that a stored job names. They are kept for as long as the job is.
+/// Returns the input images that a stored job names, or a workflow's request and files. They are kept
+/// for as long as the job is.
 pub fn pictures_of(kind: &str, parameters: &[u8]) -> Vec<Digest> {
     // Jobs of the first kind are many, and have none.
     if kind == TEXT_TO_IMAGE_KIND {
         return Vec::new();
+    }
+    if Protocol::of_kind(kind).is_some() {
+        return crate::pool::inputs_of(kind, parameters);
     }
     JobSpec::decode(kind, parameters).map_or_else(|_| Vec::new(), |job| input_images(&job))
 }

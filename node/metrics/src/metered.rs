@@ -28,6 +28,10 @@ pub struct MeteredEngine {
 }
 
 impl Engine for MeteredEngine {
+    fn pool(&self) -> Option<atelier_engine::pool::PoolRole> {
+        self.inner.pool()
+    }
+
     fn run(
         &self,
         request: Work,

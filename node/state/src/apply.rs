@@ -30,6 +30,7 @@ mod failure;
 mod fleet;
 mod key_limits;
 mod nodes;
+mod pools;
 mod records;
 mod regions;
 mod registry;
@@ -51,6 +52,7 @@ use crate::reply::{LogIndex, Refusal, Reply};
 use crate::state::State;
 use crate::usage::Consumption;
 use crate::validate;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 impl State {
@@ -78,6 +80,7 @@ impl State {
                 _ => unreachable!("it was validated"),
             },
             Command::Charge(charge) => self.charge(charge),
+            Command::ChangePools(change) => self.change_pools(index, change),
             Command::ChangeFleet(change) => self.change_fleet(index, change),
             Command::Fail(_) | Command::FailExternal(_) | Command::EndAttempt(..) => {
                 self.fail(index, command.failure().expect("it is a failure"), 0)
@@ -203,12 +206,7 @@ impl State {
         complete: &Complete,
         consumed: Consumption,
     ) -> Result<Reply, Refusal> {
-        // A job that was purged may have been of either kind.
-        let may_be_served =
-            self.features.0 >= features::SERVED_MODELS && complete.artifacts.is_empty();
-        let is_served =
-            self.job(complete.job).map_or(may_be_served, |it| it.submit.queue.is_some());
-        validate::check_artifact_count(complete, is_served)?;
+        validate::check_artifact_count(complete, self.artifact_counts(complete.job))?;
         let job = self.job_of_token(complete.job, complete.token)?;
         let takes_late = job.phase == Phase::Queued && mutants::is(Mutant::LateCompletionAccepted);
         if job.lease().is_none() && !takes_late {
@@ -224,6 +222,17 @@ impl State {
             job.finish(Phase::Succeeded, index, mutants::clock_ms(complete.finished_ms));
         });
         Ok(Reply::Done)
+    }
+
+    /// Returns how many artifacts a job's result may have. One that was purged may have been of any kind.
+    fn artifact_counts(&self, job: JobId) -> RangeInclusive<usize> {
+        match self.job(job).map(|job| &job.submit) {
+            Some(submit) if submit.is_transient() => 0..=0,
+            Some(submit) => 1..=submit.artifacts_max(),
+            None if self.features.0 >= features::POOLS => 0..=limits::WORKFLOW_FILES_MAX + 1,
+            None if self.features.0 >= features::SERVED_MODELS => 0..=limits::ARTIFACTS_MAX,
+            None => 1..=limits::ARTIFACTS_MAX,
+        }
     }
 
     fn revoke(&mut self, revoke: &Revoke) -> Result<Reply, Refusal> {

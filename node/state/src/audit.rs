@@ -130,7 +130,7 @@ fn check_counts(state: &State) -> Result<(), Violation> {
 }
 
 const LEASES_MAX: usize = limits::NODES_MAX * limits::SLOTS_MAX as usize;
-/// Ephemeral workers hold only image jobs.
+/// Ephemeral workers hold no requests to served models.
 const WORKER_LEASES_MAX: usize = limits::WORKERS_MAX * limits::SLOTS_MAX as usize;
 
 /// Checks that sequences are given once, in the order of the log.

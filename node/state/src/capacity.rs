@@ -63,14 +63,22 @@ impl State {
     ///
     /// If the last larger worker has left, the job gets another trial, which fails it with the figures.
     pub fn avoids(&self, job: &Job, node: NodeId) -> bool {
-        self.declined.get(&job.id()).is_some_and(|nodes| {
-            nodes.contains(&node) && (job.submit.queue.is_some() || self.may_fit_elsewhere(nodes))
-        })
+        let declined = self.declined.get(&job.id());
+        declined.is_some_and(|nodes| nodes.contains(&node) && self.may_run_elsewhere(job, nodes))
+    }
+
+    /// Counts the nodes that were declined for a job.
+    pub fn declined_count(&self, job: JobId) -> usize {
+        self.declined.get(&job).map_or(0, BTreeSet::len)
     }
 
     /// Whether a worker is left that can be tried, now or when it is back.
-    pub(crate) fn may_fit_elsewhere(&self, too_small: &BTreeSet<NodeId>) -> bool {
-        self.triable_workers().any(|id| !too_small.contains(&id))
+    pub(crate) fn may_run_elsewhere(&self, job: &Job, declined: &BTreeSet<NodeId>) -> bool {
+        let is_untried = |id| !declined.contains(&id);
+        match job.submit.pool() {
+            Some(pool) => self.triable_in_pool(pool).any(is_untried),
+            None => job.submit.is_transient() || self.triable_workers().any(is_untried),
+        }
     }
 
     /// Walks the workers on which a job can be tried, now or when they are back.
@@ -129,9 +137,14 @@ impl State {
         if before.is_some_and(|before| memory.is_like(&before, before.spare_bytes)) {
             return;
         }
-        let is_image = |id: JobId| self.job(id).is_some_and(|job| job.submit.queue.is_none());
+        self.undecline(node);
+    }
+
+    /// Lets a worker that has changed try the waiting jobs again.
+    pub(crate) fn undecline(&mut self, node: NodeId) {
+        let is_durable = |id: JobId| self.job(id).is_some_and(|job| !job.submit.is_transient());
         let jobs =
-            self.declined.iter().filter(|(id, nodes)| nodes.contains(&node) && is_image(**id));
+            self.declined.iter().filter(|(id, nodes)| nodes.contains(&node) && is_durable(**id));
         for job in Vec::from_iter(jobs.map(|(id, _)| *id)) {
             let mut nodes = self.declined.remove(&job).expect("it was just found");
             nodes.remove(&node);

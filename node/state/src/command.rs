@@ -10,6 +10,7 @@ use crate::job::{ArtifactRef, JobId};
 use crate::lease::{FencingToken, RevokeReason};
 use crate::limits::PRIORITY_DEFAULT;
 use crate::mutants::FeatureBug;
+use crate::pools::PoolChange;
 use crate::regions::RegionsChange;
 use crate::registry::{RegistryChange, Rollout};
 use crate::reply::LogIndex;
@@ -97,6 +98,8 @@ pub enum Command {
     /// Deletes at most `FORGET_JOBS_MAX` jobs, each with its accepted index. It is refused as a whole
     /// if one is gone or cannot be deleted, so `Done` means that none of them can be in the archive.
     Delete(Vec<(JobId, LogIndex)>),
+    /// Changes the pools or their workers. Needs feature level 21.
+    ChangePools(Box<PoolChange>),
 }
 
 /// Its match is exhaustive, so a new command is added here, and the property tests then demand a
@@ -121,7 +124,7 @@ kinds! {
     Submit Assign Complete Fail Revoke Cancel Forget AllocateNode RegisterNode RemoveNode Release
     Expire ForgetKeys SetSettings SetNode RaiseFeatures Mark NoteAct ChangeRegistry ChangeRegions
     ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf Decline ChangeFleet Metered
-    Charge EndAttempt TooLarge SetArchiveOf Delete
+    Charge EndAttempt TooLarge SetArchiveOf Delete ChangePools
 }
 
 /// Accepts a job.
@@ -163,7 +166,7 @@ pub struct Submit {
     /// `SetArchive`. From level 19 on, it is also set in a kept job that is released after its
     /// success, whose results may be archived nevertheless. Not compared with a repeat's.
     pub keep: bool,
-    /// The served model that the request is for; `None` for an image job.
+    /// The served model or the pool that it is for; `None` for a job of the built-in engine.
     pub queue: Option<Arc<str>>,
 }
 
@@ -261,7 +264,7 @@ pub struct RegisterNode {
     pub model: String,
     /// It votes, and never has an engine.
     pub witness: bool,
-    /// The model of its upstream. Needs feature level 13.
+    /// The model of its upstream, or its pool. Needs feature level 13.
     pub serves: Option<Arc<str>>,
 }
 
@@ -397,6 +400,23 @@ impl Command {
         Command::ChangeRegistry(Box::new(ChangeRegistry { change, author }))
     }
 
+    /// Creates a change of the pools.
+    pub fn pools(change: PoolChange) -> Command {
+        Command::ChangePools(Box::new(change))
+    }
+
+    /// Returns the record of a node that registers, in a pool or not.
+    pub fn registration(&self) -> Option<&RegisterNode> {
+        match self.action() {
+            Command::RegisterNode(register) => Some(register),
+            Command::ChangePools(change) => match &**change {
+                PoolChange::Register(register, _) => Some(register),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
     /// Creates the command for a failure that the model did not cause, below feature level 18.
     pub fn fail_external(fail: Fail, state: &State) -> Command {
         let is_on_candidate = |rollout: &Rollout| {
@@ -434,6 +454,11 @@ impl Command {
         match self {
             Command::OnBehalfOf(Caller::Worker(_), command) => {
                 command.features().max(features::WORKER_CLIENTS)
+            }
+            Command::ChangePools(_) => features::POOLS,
+            Command::Submit(submit) if submit.pool().is_some() => features::POOLS,
+            Command::ChangeFleet(FleetChange::CreateKey(key, _)) if key.pool.is_some() => {
+                features::POOLS
             }
             Command::ChangeFleet(
                 FleetChange::Enroll(_) | FleetChange::CreateKey(..) | FleetChange::RevokeKey(..),

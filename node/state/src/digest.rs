@@ -8,6 +8,7 @@
 mod auth;
 mod cluster;
 mod fleet;
+mod pools;
 mod regions;
 mod registry;
 
@@ -97,6 +98,9 @@ impl State {
         }
         if level >= features::WORKER_CLIENTS {
             encoder.admissions(&self.fleet);
+        }
+        if level >= features::POOLS {
+            encoder.list(self.pools.iter(), |out, (name, pool)| out.pool(name, pool));
         }
         Digest(*encoder.hasher.finalize().as_bytes())
     }

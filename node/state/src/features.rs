@@ -47,5 +47,7 @@ pub const CAUSES: u32 = 18;
 pub const KEPT_BY_INDEX: u32 = 19;
 /// Ephemeral workers that are clients instead of learners, and their keys.
 pub const WORKER_CLIENTS: u32 = 20;
+/// Pools of image servers, and settings that are lists.
+pub const POOLS: u32 = 21;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = WORKER_CLIENTS;
+pub const LATEST: u32 = POOLS;

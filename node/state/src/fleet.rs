@@ -72,6 +72,8 @@ pub struct WorkerKey {
     pub expires_ms: u64,
     /// BLAKE3 of the whole key.
     pub hash: Digest,
+    /// The only pool that its workers may serve; `None`: any queue. From feature level 21 on.
+    pub pool: Option<String>,
 }
 
 /// What a model version uses for the parameters that a job omits.
@@ -142,7 +144,7 @@ impl Enrollment {
 impl WorkerKey {
     /// Creates the record of a key.
     pub fn new(id: u64, name: String, created_ms: u64, expires_ms: u64, hash: Digest) -> WorkerKey {
-        WorkerKey { id, name, created_ms, expires_ms, hash }
+        WorkerKey { id, name, created_ms, expires_ms, hash, pool: None }
     }
 
     /// Whether it has expired at a wall clock time.

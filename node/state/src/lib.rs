@@ -48,6 +48,7 @@ pub mod lists;
 pub mod mutants;
 pub mod part;
 pub mod placement;
+pub mod pools;
 pub mod purge;
 mod queue;
 pub mod queues;

@@ -72,6 +72,12 @@ pub const ERROR_BYTES_MAX: usize = 1024;
 pub const ATTEMPTS_MAX: u32 = 10;
 /// Artifacts of one job; more in `Complete` is refused.
 pub const ARTIFACTS_MAX: usize = 16;
+/// Files of a workflow's result, beside its manifest; more in `Complete` is refused.
+pub const WORKFLOW_FILES_MAX: usize = 64;
+/// Pools. Filled by operators and workers; at the limit a new one is refused.
+pub const POOLS_MAX: usize = 64;
+/// Bytes of a pool's name; longer ones are refused.
+pub const POOL_NAME_BYTES_MAX: usize = 64;
 /// Warnings of one `Submit`, and of one `Complete`. Gateways and workers summarise the rest.
 pub const WARNINGS_MAX: usize = 16;
 /// Holders of one artifact; more in `Complete` is refused.
@@ -117,6 +123,11 @@ const _: () = assert!(FORGET_KEYS_MAX * (2 * NAME_BYTES_MAX + 16) <= ENTRY_BYTES
 // The largest Submit fits into an entry with room for its names and warnings.
 const _: () =
     assert!(PARAMETERS_BYTES_MAX + (8 + 2 * WARNINGS_MAX) * TEXT_BYTES_MAX <= ENTRY_BYTES_MAX);
+// The largest result of a workflow fits into an entry, with its warnings.
+const _: () = {
+    let artifacts = (WORKFLOW_FILES_MAX + 1) * (64 + NAME_BYTES_MAX + 10 * HOLDERS_MAX);
+    assert!(artifacts + 2 * WARNINGS_MAX * TEXT_BYTES_MAX + 1_024 <= ENTRY_BYTES_MAX);
+};
 // The largest manifest fits into an entry, beside the rest of a node's report.
 const _: () =
     assert!(MANIFEST_FILES_MAX * (MANIFEST_PATH_BYTES_MAX + 64) + 8_192 <= ENTRY_BYTES_MAX);

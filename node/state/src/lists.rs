@@ -2,6 +2,7 @@
 //!
 //! Everything here is derived from the jobs: it is rebuilt from a snapshot and is not part of the
 //! digest. An entry has 24 bytes. An unfinished job has two entries, and a finished image job three.
+//! A pool's job is listed with the image jobs, and again for its pool.
 
 use crate::job::{Job, JobId, Phase};
 use crate::reply::LogIndex;
@@ -50,7 +51,7 @@ pub struct Selection<'a> {
 }
 
 impl State {
-    /// Selects the requests to a served model, or with `None` the image jobs.
+    /// Selects the requests to a served model, or with `None` the image jobs and those of all pools.
     pub fn select(
         &self,
         queue: Option<&str>,
@@ -59,6 +60,16 @@ impl State {
     ) -> Selection<'_> {
         let queue = queue.map_or(Queue::Images, |name| Queue::Served(name.into()));
         Selection { state: self, queue, tenant: tenant.map(Arc::from), phases }
+    }
+
+    /// Selects the jobs of one pool.
+    pub fn select_pool(
+        &self,
+        pool: &str,
+        tenant: Option<&str>,
+        phases: BTreeSet<PhaseKind>,
+    ) -> Selection<'_> {
+        Selection { queue: Queue::Pool(pool.into()), ..self.select(None, tenant, phases) }
     }
 }
 
@@ -148,7 +159,9 @@ pub(crate) enum Order {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Queue {
+    /// With the jobs of all pools.
     Images,
+    Pool(Arc<str>),
     Served(Arc<str>),
     /// All served models, which share one retention limit.
     AnyServed,
@@ -182,11 +195,13 @@ pub(crate) enum Pool {
 
 impl Pool {
     fn of(job: &Job) -> Option<Pool> {
-        job.can_be_purged().then(|| match (&job.submit.queue, job.phase == Phase::Cancelled) {
-            (None, true) => Pool::CancelledImages,
-            (None, false) => Pool::OtherImages,
-            (Some(_), true) => Pool::CancelledRequests,
-            (Some(_), false) => Pool::OtherRequests,
+        job.can_be_purged().then(|| {
+            match (job.submit.is_transient(), job.phase == Phase::Cancelled) {
+                (false, true) => Pool::CancelledImages,
+                (false, false) => Pool::OtherImages,
+                (true, true) => Pool::CancelledRequests,
+                (true, false) => Pool::OtherRequests,
+            }
         })
     }
 }
@@ -309,7 +324,10 @@ impl Lists {
 /// Returns the lists that a job belongs to, with its entry in each.
 fn entries_of(job: &Job) -> impl Iterator<Item = (Key, Entry)> {
     let (phase, id) = (PhaseKind::of(&job.phase), job.id().to_bytes());
-    let queue = job.submit.queue.clone().map_or(Queue::Images, Queue::Served);
+    let (queue, pool) = match job.submit.queue.clone() {
+        Some(name) if job.submit.is_transient() => (Queue::Served(name), None),
+        pool => (Queue::Images, pool.map(Queue::Pool)),
+    };
     let tenant = Some(&job.submit.tenant);
     let entry = |order: Order, queue: &Queue, tenant: Option<&Arc<str>>| {
         let number = if order == Order::Accepted { job.sequence } else { job.finished.0 };
@@ -317,7 +335,7 @@ fn entries_of(job: &Job) -> impl Iterator<Item = (Key, Entry)> {
     };
     let finished = if job.awaits_archiving() { Order::Backlog } else { Order::Finished };
     let is_finished = job.phase.is_terminal();
-    let is_finished_request = is_finished && job.submit.queue.is_some();
+    let is_finished_request = is_finished && job.submit.is_transient();
     let entries = [
         Some(entry(Order::Accepted, &queue, None)),
         Some(entry(Order::Accepted, &queue, tenant)),
@@ -325,5 +343,9 @@ fn entries_of(job: &Job) -> impl Iterator<Item = (Key, Entry)> {
         is_finished_request.then(|| entry(finished, &queue, None)),
         is_finished_request.then(|| entry(finished, &Queue::AnyServed, tenant)),
     ];
-    entries.into_iter().flatten()
+    let of_pool = pool.map(|pool| {
+        let orders = [Some(Order::Accepted), is_finished.then_some(finished)];
+        orders.map(|order| order.map(|it| [None, tenant].map(|tenant| entry(it, &pool, tenant))))
+    });
+    entries.into_iter().flatten().chain(of_pool.into_iter().flatten().flatten().flatten())
 }

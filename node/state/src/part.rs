@@ -140,11 +140,13 @@ impl State {
     pub fn part(&self, id: NodeId, asked: impl IntoIterator<Item = JobId>) -> Part {
         let is_ephemeral = self.is_ephemeral(id);
         let registry = match is_ephemeral {
+            true if self.worker_key_pool(id).is_some() => Arc::default(),
             true => Arc::new(self.registry.seen_by(id)),
             false => Arc::clone(&self.registry),
         };
         let labels = registry.versions.iter().map(|version| version.manifest.label());
         let defaults = labels.filter(|label| self.fleet.defaults.contains_key(&***label));
+        let target = self.target_version(id).map(|version| version.manifest.id());
         let is_timed = |rollout: &Rollout| rollout.phase == RolloutPhase::Probing;
         Part {
             applied: self.applied,
@@ -160,7 +162,7 @@ impl State {
                 && self.has_eligible_version(id)
                 && !self.registry.rollout_in_progress().is_some_and(is_timed),
             settings: WorkerSettings::of(&self.settings),
-            target: self.target_version(id).map(|version| version.manifest.id()),
+            target: target.filter(|id| registry.version(*id).is_some()),
             allows_mixed: self.allows_mixed_versions(),
             may_add_model: self.worker_key(id).is_none(),
             defaults: defaults.cloned().collect(),

@@ -43,7 +43,10 @@ pub fn place(state: &State, alive: &BTreeSet<NodeId>, limit: usize) -> Vec<Assig
         let mut slots = Slots::new(state, queue, alive, &BTreeMap::new());
         let limit = limit.min(slots.count());
         let mut seen = BTreeSet::new();
-        let in_order = state.queued_in(queue).take(limit + SKIPPED_MAX).map(|(_, job)| job);
+        // A pool's workers may differ in their models, so any number of jobs may wait for one of them.
+        let declined = queue.and_then(|name| state.pool(name)).map_or(0, |_| state.declined.len());
+        let in_order = state.queued_in(queue).take(limit + SKIPPED_MAX + declined);
+        let in_order = in_order.map(|(_, job)| job);
         let heads = std::iter::once_with(|| heads(state, queue, limit)).flatten();
         let jobs = in_order.chain(heads).filter(|job| seen.insert(job.id()));
         Vec::from_iter(jobs.filter_map(|job| slots.give(job.id(), Some(job))).take(limit))
@@ -170,8 +173,12 @@ impl<'a> Slots<'a> {
     /// Returns the nodes for which [`State::avoids`] holds.
     fn avoided(&self, job: &Job) -> Option<&'a BTreeSet<NodeId>> {
         let declined = self.state.declined.get(&job.id())?;
-        let triable = || self.triable.get_or_init(|| self.state.triable_workers().collect());
-        (job.submit.queue.is_some() || !triable().is_subset(declined)).then_some(declined)
+        let workers = || match job.submit.pool() {
+            Some(pool) => self.state.triable_in_pool(pool).collect(),
+            None => self.state.triable_workers().collect(),
+        };
+        let triable = || self.triable.get_or_init(workers);
+        (job.submit.is_transient() || !triable().is_subset(declined)).then_some(declined)
     }
 
     /// Returns the position of the free node that a job prefers, among those that may run it.

@@ -1,8 +1,8 @@
-//! The image queue, and one queue for each served model.
+//! The image queue, and one queue for each served model and each pool.
 //!
 //! A queue is named by `Submit::queue` and by `Node::serves`; the image queue has no name. Each has
-//! its own order, fair share, ageing and limits, so that no backlog affects another queue. A served
-//! model's queue exists only while it has unfinished jobs.
+//! its own order, fair share, ageing and limits, so that no backlog affects another queue. A named
+//! queue exists only while it has unfinished jobs.
 
 use crate::fair::{Fair, PRIORITIES, Tags, Tenant};
 use crate::job::{Job, JobId};
@@ -89,17 +89,18 @@ impl FairQueue {
 impl State {
     /// Returns the models that nodes of the roster serve, whether or not those nodes are ready.
     pub fn served_models(&self) -> BTreeSet<&str> {
-        self.nodes.values().filter_map(|node| node.serves.as_deref()).collect()
+        let names = self.nodes.values().filter_map(|node| node.serves.as_deref());
+        names.filter(|name| self.pool(name).is_none()).collect()
     }
 
     /// Returns the served models, and those that have lost their nodes but have unfinished jobs.
     pub fn served_queues(&self) -> BTreeSet<&str> {
         let mut names = self.served_models();
-        names.extend(self.served.keys().map(Arc::as_ref));
+        names.extend(self.transient_queues());
         names
     }
 
-    /// Walks the nodes of a served model, or with `None` all nodes without an upstream.
+    /// Walks the nodes of a served model or a pool, or with `None` all nodes without an upstream.
     pub fn nodes_of<'a>(
         &'a self,
         queue: Option<&'a str>,
@@ -128,7 +129,7 @@ impl State {
         })
     }
 
-    /// Counts the unfinished jobs of a served model, or with `None` of the image queue.
+    /// Counts the unfinished jobs of a served model or a pool, or with `None` of the image queue.
     pub fn queue_counts(&self, queue: Option<&str>) -> QueueCounts {
         let Some(FairQueue { queue, leased, .. }) = self.queue_of(queue) else {
             return QueueCounts::default();
@@ -146,7 +147,8 @@ impl State {
     /// Returns how many jobs may wait in a queue.
     pub fn queue_jobs_max(&self, queue: Option<&str>) -> usize {
         let most = self.settings.queue_jobs_max();
-        if queue.is_some() { most.min(SERVED_QUEUE_JOBS_MAX) } else { most }
+        let is_served = queue.is_some_and(|name| self.pool(name).is_none());
+        if is_served { most.min(SERVED_QUEUE_JOBS_MAX) } else { most }
     }
 
     /// Walks the finished jobs of served models in the order in which they ended.
@@ -163,6 +165,17 @@ impl State {
     pub(crate) fn queues(&self) -> impl Iterator<Item = (Option<&str>, &FairQueue)> {
         let served = self.served.iter().map(|(name, queue)| (Some(&**name), queue));
         std::iter::once((None, &self.images)).chain(served)
+    }
+
+    /// Walks the image queue and the queues of the pools.
+    pub(crate) fn durable_queues(&self) -> impl Iterator<Item = &FairQueue> {
+        let pools = self.pools.keys().filter_map(|name| self.served.get(name));
+        std::iter::once(&self.images).chain(pools)
+    }
+
+    /// Walks the served models that have unfinished requests.
+    pub(crate) fn transient_queues(&self) -> impl Iterator<Item = &str> {
+        self.served.keys().map(Arc::as_ref).filter(|name| self.pool(name).is_none())
     }
 
     pub(crate) fn queue_of(&self, name: Option<&str>) -> Option<&FairQueue> {

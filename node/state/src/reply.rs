@@ -3,6 +3,7 @@
 use crate::job::JobId;
 use crate::lease::FencingToken;
 use crate::limits;
+use crate::pools::PoolRefusal;
 use crate::registry::RegistryRefusal;
 use crate::roster::NodeId;
 use crate::usage::KeyLimit;
@@ -117,4 +118,7 @@ pub enum Refusal {
     /// The model registry does not allow it.
     #[error(transparent)]
     Registry(#[from] RegistryRefusal),
+    /// A pool does not allow it.
+    #[error(transparent)]
+    Pool(#[from] PoolRefusal),
 }

@@ -31,7 +31,7 @@ pub struct Node {
     pub model: Arc<str>,
     /// It votes, and never has an engine.
     pub witness: bool,
-    /// The model of its upstream. Such a node gets requests for that model, and no image jobs.
+    /// The model of its upstream, or its pool. Such a node gets the jobs of that queue only.
     pub serves: Option<Arc<str>>,
     /// It gets no new jobs.
     pub draining: bool,

@@ -7,11 +7,14 @@
 mod archive;
 mod fleet;
 mod health;
+mod lists;
 mod rollout;
 mod uploads;
 
 pub use archive::KEEP_PREFIX;
 pub(crate) use fleet::limited_key;
+pub(crate) use lists::check_lists;
+pub use lists::{COMFY_POOL, LIST_FIELDS, ListSetting, POOL_TENANTS_PREFIX, list_field, list_item};
 
 use crate::features;
 use crate::limits;
@@ -253,6 +256,7 @@ pub fn fields() -> impl Iterator<Item = &'static Field> {
 /// Returns the feature level that introduced a setting. An older node would refuse its key.
 pub fn level_of(key: &str) -> u32 {
     match field(key) {
+        Some(_) if list_item(key).is_some() => features::POOLS,
         Some(field) if fleet::FIELDS.contains(field) || limited_key(key).is_some() => {
             features::FLEET
         }
@@ -270,6 +274,9 @@ pub fn level_of(key: &str) -> u32 {
 
 /// Finds the row of a key; tenants and API keys share one row for each of their settings.
 pub fn field(key: &str) -> Option<&'static Field> {
+    if let Some((list, _)) = list_item(key) {
+        return list_field(list);
+    }
     let of_tenants = [(WEIGHT_PREFIX, &WEIGHT_FIELD), (KEEP_PREFIX, &archive::KEEP)];
     let of_keys = fleet::LIMITS.iter().map(|(prefix, field)| (*prefix, field));
     for (prefix, field) in of_tenants.into_iter().chain(of_keys) {
@@ -287,6 +294,9 @@ pub fn field(key: &str) -> Option<&'static Field> {
 pub fn check(change: &SettingChange) -> Result<(), String> {
     // A key that came from outside may be huge.
     let key = &change.key[..change.key.floor_char_boundary(limits::NAME_BYTES_MAX)];
+    if list_field(&change.key).is_some() {
+        return Err(format!("{key}: expected a list of names, got a number or a flag"));
+    }
     let field = field(&change.key)
         .ok_or_else(|| format!("{key}: expected a setting, got an unknown one; list them first"))?;
     match (field.default, change.value) {
@@ -331,10 +341,11 @@ impl Settings {
     }
 
     /// Walks all settings by key, and every weight that was given to a tenant.
+    /// [`Settings::lists`] has the lists.
     pub fn iter(&self) -> impl Iterator<Item = Setting> {
         let mut all: OrdMap<Arc<str>, &'static Field> =
             fields().map(|field| (Arc::from(field.key), field)).collect();
-        for key in self.values.keys() {
+        for key in self.values.keys().filter(|key| list_item(key).is_none()) {
             all.insert(Arc::clone(key), field(key).expect("what is stored was checked"));
         }
         all.into_iter().map(|(key, field)| {
@@ -498,6 +509,7 @@ impl Settings {
                 "changes: expected at most {most} limits; unset those of revoked keys"
             ));
         }
+        check_lists(values.keys())?;
         let (after, author) = (changes.to_vec(), author.clone());
         self.history.push_back(Arc::new(SettingsRecord { version, before, after, author }));
         if self.history.len() > limits::SETTINGS_HISTORY_MAX {

@@ -9,6 +9,7 @@ use crate::job::{Job, JobId, Phase};
 use crate::keys::KeyRecord;
 use crate::limits::{FEATURES, FEATURES_FIRST, PRIORITY_MAX};
 use crate::mutants::{self, Mutant};
+use crate::pools::Pool;
 use crate::queues::{FairQueue, QueueRecord};
 use crate::regions::Regions;
 use crate::registry::Registry;
@@ -62,7 +63,7 @@ pub struct Snapshot {
     pub regions: Arc<Regions>,
     /// The access policy.
     pub auth: Arc<Auth>,
-    /// The queues of served models, by name, ascending.
+    /// The queues of served models and pools, by name, ascending.
     pub served: Vec<QueueRecord>,
     /// Empty below feature level 14.
     pub cluster: Arc<Cluster>,
@@ -74,6 +75,8 @@ pub struct Snapshot {
     pub fleet: Arc<Fleet>,
     /// Empty below feature level 17.
     pub usage: Usage,
+    /// Empty below feature level 21.
+    pub pools: BTreeMap<Arc<str>, Pool>,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -133,6 +136,7 @@ impl State {
             cluster: Arc::clone(&self.cluster),
             fleet: Arc::clone(&self.fleet),
             usage: self.usage.clone(),
+            pools: self.pools.clone().into_iter().collect(),
             declined: self.declined.clone().into_iter().collect(),
             reference_models: self.reference_models.clone().into_iter().collect(),
         }
@@ -167,6 +171,7 @@ impl State {
             cluster: snapshot.cluster,
             fleet: snapshot.fleet,
             usage: snapshot.usage,
+            pools: snapshot.pools.into_iter().collect(),
             declined: snapshot.declined.into_iter().collect(),
             reference_models: snapshot.reference_models.into_iter().collect(),
             nodes: snapshot.nodes.into_iter().collect(),

@@ -14,6 +14,7 @@ use crate::keys::{KeyRecord, Keys};
 use crate::lease::Lease;
 use crate::limits;
 use crate::lists::Lists;
+use crate::pools::Pool;
 use crate::queue::Ageing;
 use crate::queues::FairQueue;
 use crate::regions::Regions;
@@ -39,7 +40,9 @@ pub struct State {
     pub(crate) forgotten: u64,
     pub(crate) features: FeatureLevel,
     pub(crate) images: FairQueue,
+    // Of served models and pools.
     pub(crate) served: OrdMap<Arc<str>, FairQueue>,
+    pub(crate) pools: OrdMap<Arc<str>, Pool>,
     // Those of jobs that are remembered are derived.
     pub(crate) keys: Keys,
     pub(crate) settings: Settings,
@@ -49,14 +52,14 @@ pub struct State {
     pub(crate) regions: Arc<Regions>,
     pub(crate) auth: Arc<Auth>,
     pub(crate) cluster: Arc<Cluster>,
-    // The nodes that were declined for each unfinished request, or are too small for an image job.
+    // The nodes that were declined for each unfinished request, or cannot run another job.
     pub(crate) declined: OrdMap<JobId, BTreeSet<NodeId>>,
     pub(crate) reference_models: OrdMap<Arc<str>, Arc<str>>,
     pub(crate) fleet: Arc<Fleet>,
     pub(crate) usage: Usage,
     // Derived.
     pub(crate) leases: OrdSet<(NodeId, JobId)>,
-    // Of image jobs only.
+    // Without the requests to served models.
     pub(crate) ended: Ended,
     pub(crate) served_ended: OrdSet<(LogIndex, JobId)>,
     pub(crate) artifacts: OrdSet<(Digest, JobId)>,
@@ -81,10 +84,10 @@ pub(crate) struct JobBytes {
 
 impl JobBytes {
     pub(crate) fn of(&mut self, job: &Job) -> &mut u64 {
-        match (&job.submit.queue, job.phase.is_terminal()) {
-            (Some(_), _) => &mut self.served,
-            (None, true) => &mut self.ended,
-            (None, false) => &mut self.unfinished,
+        match (job.submit.is_transient(), job.phase.is_terminal()) {
+            (true, _) => &mut self.served,
+            (false, true) => &mut self.ended,
+            (false, false) => &mut self.unfinished,
         }
     }
 }
@@ -460,8 +463,9 @@ impl State {
             let range = self.keys.owners.range(first..);
             range.take_while(move |(key, _)| key.tenant == *tenant && key.key.starts_with(begins))
         };
-        let jobs =
-            self.images.fair.tenants.keys().flat_map(keyed).map(|(_, job)| self.indexed(job));
+        let tenants = self.durable_queues().flat_map(|queue| queue.fair.tenants.keys());
+        let keys = BTreeSet::from_iter(tenants).into_iter().flat_map(keyed);
+        let jobs = keys.map(|(_, job)| self.indexed(job));
         jobs.filter(|job| !job.phase.is_terminal())
     }
 
@@ -516,7 +520,7 @@ impl State {
         let mut keys = Vec::new();
         for job in &jobs {
             keys.extend(TenantKey::of(&job.submit).map(|key| (key, job.id())));
-            if job.phase.is_terminal() && job.submit.queue.is_none() {
+            if job.phase.is_terminal() && !job.submit.is_transient() {
                 self.bytes.ended += job.bytes();
                 self.backlog.extend(job.awaits_archiving().then(|| (job.finished, job.id())));
                 artifacts.extend(job.artifacts.iter().map(|it| (it.digest, job.id())));
@@ -530,7 +534,7 @@ impl State {
         self.artifacts.extend(artifacts);
         for phase in [Phase::Succeeded, Phase::Failed, Phase::Cancelled] {
             let of_phase =
-                jobs.iter().filter(|job| job.phase == phase && job.submit.queue.is_none());
+                jobs.iter().filter(|job| job.phase == phase && !job.submit.is_transient());
             let mut places: Vec<_> = of_phase.map(|job| (job.finished, job.id())).collect();
             places.sort_unstable();
             self.ended.of_mut(&phase).expect("the phase is terminal").extend(places);
@@ -564,7 +568,7 @@ impl State {
         if job.phase.is_terminal() {
             self.untrack_in_rollout(id);
         }
-        if job.phase.is_terminal() || (job.submit.queue.is_some() && job.lease().is_none()) {
+        if job.phase.is_terminal() || (job.submit.is_transient() && job.lease().is_none()) {
             self.declined.remove(&id);
         }
         self.jobs.insert(id, job);
@@ -602,7 +606,7 @@ impl State {
                 own.leased += 1;
                 own.fair.count(tenant, |tenant| tenant.leased += 1);
             }
-            _ if job.submit.queue.is_some() => {
+            _ if job.submit.is_transient() => {
                 self.served_ended.insert((job.finished, job.id()));
                 return;
             }
@@ -641,7 +645,7 @@ impl State {
                 own.leased -= 1;
                 own.fair.count(tenant, |tenant| tenant.leased -= 1);
             }
-            _ if job.submit.queue.is_some() => {
+            _ if job.submit.is_transient() => {
                 let entry = self.served_ended.remove(&(job.finished, job.id()));
                 assert!(entry.is_some(), "a finished request is in its index");
             }

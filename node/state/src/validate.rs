@@ -14,10 +14,12 @@ use crate::fleet::FleetChange;
 use crate::job::{ArtifactRef, JobId};
 use crate::lease::FencingToken;
 use crate::limits::{
-    ARTIFACTS_MAX, ATTEMPTS_MAX, COST_MAX, FORGET_JOBS_MAX, FORGET_KEYS_MAX, HOLDERS_MAX,
-    LABELS_MAX, LOCATION_BYTES_MAX, NAME_BYTES_MAX, PARAMETERS_BYTES_MAX, PRIORITY_MAX,
+    ATTEMPTS_MAX, COST_MAX, FORGET_JOBS_MAX, FORGET_KEYS_MAX, HOLDERS_MAX, LABELS_MAX,
+    LOCATION_BYTES_MAX, NAME_BYTES_MAX, PARAMETERS_BYTES_MAX, POOL_NAME_BYTES_MAX, PRIORITY_MAX,
     RELEASE_JOBS_MAX, SETTINGS_CHANGES_MAX, SLOTS_MAX, TEXT_BYTES_MAX, WARNINGS_MAX,
+    WORKFLOW_FILES_MAX,
 };
+use crate::pools::{PoolChange, is_pool_name};
 use crate::regions::RegionsChange;
 use crate::reply::Refusal;
 use crate::roster::NodeId;
@@ -83,6 +85,7 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
         }
         Command::ChangeCluster(change) => check_cluster(change),
         Command::ChangeFleet(change) => check_fleet(change),
+        Command::ChangePools(change) => check_pools(change),
         Command::Metered(_, command) => match **command {
             Command::Complete(_) | Command::Cancel(_) => check(command),
             _ => Err(invalid("command", "Complete or Cancel", command.kind())),
@@ -111,7 +114,10 @@ fn check_fleet(change: &FleetChange) -> Result<(), Refusal> {
             }
             length("region", it.region.len(), 0..=NAME_BYTES_MAX)
         }
-        FleetChange::CreateKey(key, author) => check_key_name(&key.name).and(check_author(author)),
+        FleetChange::CreateKey(key, author) => {
+            key.pool.as_deref().map_or(Ok(()), check_pool_name)?;
+            check_key_name(&key.name).and(check_author(author))
+        }
         FleetChange::RevokeKey(_, author) => check_author(author),
         FleetChange::SetDefaults(label, _) => length("label", label.len(), 1..=TEXT_BYTES_MAX),
         FleetChange::ReportMemory(_, memory) => {
@@ -119,6 +125,30 @@ fn check_fleet(change: &FleetChange) -> Result<(), Refusal> {
             length("model", memory.model.len(), 0..=TEXT_BYTES_MAX)
         }
     }
+}
+
+fn check_pools(change: &PoolChange) -> Result<(), Refusal> {
+    match change {
+        PoolChange::Add(name, _, author) | PoolChange::Remove(name, author) => {
+            check_pool_name(name).and(check_author(author))
+        }
+        PoolChange::Register(register, _) => {
+            check_register(register)?;
+            check_pool_name(register.serves.as_deref().unwrap_or_default())
+        }
+        PoolChange::ReportCatalog(node, catalog) => {
+            check_node("node", *node).and(check_artifact(catalog))
+        }
+    }
+}
+
+fn check_pool_name(name: &str) -> Result<(), Refusal> {
+    length("pool", name.len(), 1..=POOL_NAME_BYTES_MAX)?;
+    if !is_pool_name(name) {
+        let expected = "letters, digits and .-_, beginning with a letter or a digit";
+        return Err(invalid("pool", expected, format!("{name:?}")));
+    }
+    Ok(())
 }
 
 fn check_cluster(change: &ClusterChange) -> Result<(), Refusal> {
@@ -162,7 +192,8 @@ fn check_submit(submit: &Submit) -> Result<(), Refusal> {
     }
     if let Some(queue) = &submit.queue {
         length("queue", queue.len(), 1..=NAME_BYTES_MAX)?;
-        if submit.keep || submit.model.is_some() || submit.retry_of.is_some() {
+        let needs_result = submit.keep || submit.retry_of.is_some();
+        if submit.model.is_some() || (needs_result && submit.is_transient()) {
             return Err(invalid("queue", "none with keep, model or retry_of", "one"));
         }
     }
@@ -173,15 +204,17 @@ fn check_submit(submit: &Submit) -> Result<(), Refusal> {
 fn check_complete(complete: &Complete) -> Result<(), Refusal> {
     check_holder(complete.job, complete.token)?;
     if !complete.artifacts.is_empty() {
-        check_artifact_count(complete, false)?;
+        check_artifact_count(complete, 1..=WORKFLOW_FILES_MAX + 1)?;
     }
     check_warnings(&complete.warnings)?;
     complete.artifacts.iter().try_for_each(check_artifact)
 }
 
-/// Checks that an image job has artifacts, and that a request to a served model has none.
-pub(crate) fn check_artifact_count(complete: &Complete, is_served: bool) -> Result<(), Refusal> {
-    count("artifacts", complete.artifacts.len(), if is_served { 0..=0 } else { 1..=ARTIFACTS_MAX })
+pub(crate) fn check_artifact_count(
+    complete: &Complete,
+    allowed: RangeInclusive<usize>,
+) -> Result<(), Refusal> {
+    count("artifacts", complete.artifacts.len(), allowed)
 }
 
 pub(crate) fn check_warnings(warnings: &[Warning]) -> Result<(), Refusal> {

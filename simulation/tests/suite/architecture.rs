@@ -13,6 +13,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("diffusion", "", ""),
     ("imaging", "", ""),
     ("openai", "", ""),
+    ("workflow", "", ""),
     ("prompt", "proto", ""),
     ("health", "proto", ""),
     ("ports", "proto state", ""),
@@ -24,22 +25,23 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("net", "ports proto state", ""),
     ("storage", "ports state", ""),
     ("raft", "codec ports proto state storage", "net testing"),
-    ("upstream", "engine net openai ports proto state", ""),
+    ("upstream", "engine net openai ports proto state workflow", ""),
     ("artifacts", "engine net ports proto state", ""),
-    ("backup", "artifacts blobs engine ports proto raft state storage", "net"),
+    ("backup", "artifacts blobs engine ports proto raft state storage workflow", "net"),
     ("cluster", "artifacts codec engine net ports proto state", ""),
-    ("fleet", "artifacts cluster codec engine net ports proto state", ""),
+    ("fleet", "artifacts cluster codec engine net ports proto state workflow", ""),
     ("metrics", "artifacts cluster engine net ports prompt proto state", ""),
     (
         "api",
-        "artifacts auth cluster engine health imaging limits metrics net ports prompt proto state",
+        "artifacts auth cluster engine health imaging limits metrics net ports prompt proto state \
+         workflow",
         "backup",
     ),
     ("http-core", "api auth engine imaging metrics ports prompt proto state", ""),
-    ("http-compat", "api engine http-core imaging openai ports prompt proto state", ""),
+    ("http-compat", "api engine http-core imaging openai ports prompt proto state workflow", ""),
     (
         "http",
-        "api auth http-compat http-core metrics net ports prompt proto state",
+        "api auth http-compat http-core metrics net ports prompt proto state workflow",
         "artifacts cluster engine imaging",
     ),
     (
@@ -54,7 +56,7 @@ const EDGES: &[(&str, &str, &str)] = &[
          storage",
         "client testing",
     ),
-    ("client", "health prompt proto", ""),
+    ("client", "health prompt proto workflow", ""),
     // `clock` has unsafe code, which the simulation forbids: libraries read the system's clock without a port.
     // `proto`: the operator registers model versions that have no files to upload.
     (

@@ -24,7 +24,7 @@ use crate::liveness::Liveness;
 use atelier_ports::view::View;
 use atelier_state::blame::Cause;
 use atelier_state::command::{Command, Fail, Revoke};
-use atelier_state::job::JobId;
+use atelier_state::job::{Job, JobId};
 use atelier_state::lease::{FencingToken, RevokeReason};
 use atelier_state::roster::NodeId;
 use atelier_state::state::State;
@@ -61,7 +61,13 @@ impl Reaper {
             let listed = liveness.confirmed(lease.node, lease.incarnation, key);
             let last = listed.map_or(before, |at| at.max(before));
             confirmed.insert(key, last);
-            let leases = view.state.job(job).map_or(0, |job| job.leases);
+            let declines = u32::try_from(view.state.declined_count(job)).unwrap_or(u32::MAX);
+            // Every worker of a pool may decline a job once, and none of them has been harmed by it.
+            let counted = |job: &Job| match job.submit.pool() {
+                Some(_) => job.leases.saturating_sub(declines),
+                None => job.leases,
+            };
+            let leases = view.state.job(job).map_or(0, counted);
             let is_silent = now.saturating_sub(last) > timeout(&view.state, liveness, lease.node)
                 || liveness.has_left(now, lease.node);
             if leases > LEASES_MAX || (is_silent && leases > LEASES_MANY) {

@@ -25,6 +25,12 @@ impl WorkError {
         WorkError { missing_bytes, ..failed.caused_by(Cause::Capacity) }
     }
 
+    /// Creates the error of a pool's job that needs a node class or a model which this server lacks.
+    /// It is the job's error if every other worker declines it too.
+    pub fn declined(message: String) -> WorkError {
+        WorkError::too_large(message, 0)
+    }
+
     /// Creates the error of a file that cannot be fetched, read or stored.
     pub fn storage(message: String) -> WorkError {
         WorkError::from(EngineError::Failed(message)).caused_by(Cause::Storage)

@@ -11,6 +11,7 @@ use atelier_codec::command::{
     submit_from_proto, submit_to_proto, warnings_from_proto, warnings_to_proto,
 };
 use atelier_codec::fleet::{fleet_from_proto, fleet_to_proto, usage_from_proto, usage_to_proto};
+use atelier_codec::pools::{pool_from_proto, pool_to_proto};
 use atelier_codec::records::{
     author_from_proto, author_to_proto, change_from_proto, change_to_proto, node_from_proto,
     node_to_proto, value_from_proto, value_to_proto,
@@ -211,6 +212,7 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         settings_history: snapshot.settings_history.iter().map(version_to_proto).collect(),
         features: snapshot.features,
         marked: snapshot.marked.0,
+        pools: snapshot.pools.iter().map(pool_to_proto).collect(),
         served: snapshot.served.iter().map(queue_to_proto).collect(),
         trail: snapshot.trail.iter().map(act_to_proto).collect(),
         cluster: (snapshot.features >= features::CLUSTER_ID)
@@ -256,6 +258,7 @@ fn state_from_proto(
     state.registry = Arc::new(registry_from_proto(snapshot.registry.unwrap_or_default())?);
     state.cluster = Arc::new(cluster_from_proto(snapshot.cluster.unwrap_or_default()));
     state.fleet = Arc::new(fleet_from_proto(snapshot.fleet.unwrap_or_default()));
+    state.pools = decode_all(snapshot.pools, pool_from_proto)?.into_iter().collect();
     state.usage = usage_from_proto(snapshot.usage.unwrap_or_default());
     state.declined = decode_all(snapshot.declined, declined_from_proto)?.into_iter().collect();
     let references = snapshot.reference_models.into_iter();

@@ -39,7 +39,7 @@ impl State {
         if job.archive == set.archive || job.archive == Archive::Archived {
             return Ok(Reply::Done);
         }
-        if job.submit.queue.is_some() {
+        if job.submit.is_transient() {
             let text = "job: expected an image job, got a request to a served model, whose response is not stored";
             return Err(Refusal::Invalid(text.to_owned()));
         }
@@ -69,7 +69,7 @@ impl State {
     /// Decides whether a new job is kept, by its request or by its tenant's setting.
     pub(super) fn archive_of(&self, submit: &Submit) -> Result<Archive, Refusal> {
         let is_kept = submit.keep || self.settings.archive_keeps(&submit.tenant);
-        if !is_kept || submit.queue.is_some() {
+        if !is_kept || submit.is_transient() {
             return Ok(Archive::NotKept);
         }
         self.check_backlog().map(|()| Archive::Pending)

@@ -28,7 +28,7 @@ impl State {
 
     pub(super) fn charge(&mut self, charge: &Charge) -> Result<Reply, Refusal> {
         // An image job with this id was submitted after the request was deleted.
-        let request = self.job(charge.job).filter(|job| job.submit.queue.is_some());
+        let request = self.job(charge.job).filter(|job| job.submit.is_transient());
         match request.map(|job| &job.phase) {
             None | Some(Phase::Failed | Phase::Cancelled) => {}
             Some(Phase::Succeeded) => return Err(Refusal::Terminal),

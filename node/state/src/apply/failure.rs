@@ -22,8 +22,8 @@ impl State {
         let job = self.job_of_token(fail.job, fail.token)?;
         let consequences = self.consequences(fail.job, cause);
         let declines = consequences.retry == Retry::Decline;
-        let is_served = job.submit.queue.is_some();
-        let error = match declines && !is_served {
+        let is_image = job.submit.queue.is_none();
+        let error = match declines && is_image {
             true => self.fits_nowhere(job, &fail.error),
             false => fail.error.clone(),
         };
@@ -40,8 +40,8 @@ impl State {
         };
         if declines {
             let mut nodes = self.declined_with(fail.job, lease.node);
-            nodes.extend(self.as_small_as(lease.node, missing_bytes).filter(|_| !is_served));
-            if is_served || self.may_fit_elsewhere(&nodes) {
+            nodes.extend(self.as_small_as(lease.node, missing_bytes).filter(|_| is_image));
+            if self.may_run_elsewhere(job, &nodes) {
                 self.requeue_without(fail.job, nodes);
                 self.undo_service(fail.job);
                 // It must return to the candidate, or it would hold up the rollout until its deadline.
@@ -70,7 +70,7 @@ impl State {
     /// Declines the worker of a request, for the node that holds the client's connection.
     pub(super) fn decline(&mut self, id: JobId, token: FencingToken) -> Result<Reply, Refusal> {
         let job = self.job_of_token(id, token)?;
-        if job.submit.queue.is_none() {
+        if !job.submit.is_transient() {
             let text = "job: expected a request for a served model, got an image job";
             return Err(Refusal::Invalid(text.to_owned()));
         }
@@ -113,14 +113,14 @@ impl State {
         self.declined.insert(job, nodes);
     }
 
-    /// Takes back the virtual time that an image job's trial has advanced. A small worker would
+    /// Takes back the virtual time that a durable job's trial has advanced. A small worker would
     /// otherwise run through one tenant's large jobs, and put all of them before every later job.
     fn undo_service(&mut self, job: JobId) {
         let submit = &self.indexed(&job).submit;
-        let (priority, is_image) = (submit.priority, submit.queue.is_none());
-        let tag = self.images.queue.first_tag(&submit.tenant, priority);
-        if let Some(tag) = tag.filter(|_| is_image) {
-            self.images.fair.rewind(priority, tag);
+        let (priority, name) = (submit.priority, submit.queue.clone());
+        let own = self.queue_of(name.as_deref()).filter(|_| !submit.is_transient());
+        if let Some(tag) = own.and_then(|own| own.queue.first_tag(&submit.tenant, priority)) {
+            self.queue_mut(name.as_ref()).fair.rewind(priority, tag);
         }
     }
 

@@ -45,7 +45,7 @@ impl State {
         if self.is_repeat(submit) {
             return self.submit(index, submit);
         }
-        let images = if submit.queue.is_none() { submit.cost.into() } else { 0 };
+        let images = if submit.is_transient() { 0 } else { submit.cost.into() };
         let after = self.key_usage_after(key, 1, images, submit.submitted_ms)?;
         let reply = self.submit(index, submit)?;
         if after != self.usage.keys.get(&key).copied().unwrap_or_default() {

@@ -5,6 +5,7 @@ use crate::features;
 use crate::job::{JobId, Phase};
 use crate::limits;
 use crate::mutants::{self, Mutant};
+use crate::pools::PoolRefusal;
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::{Node, NodeId};
 use crate::state::State;
@@ -43,6 +44,13 @@ impl State {
     }
 
     pub(super) fn register_node(&mut self, register: &RegisterNode) -> Result<Reply, Refusal> {
+        if register.serves.as_deref().is_some_and(|name| self.pool(name).is_some()) {
+            return Err(PoolRefusal::Protocol.into());
+        }
+        self.record_node(register)
+    }
+
+    pub(super) fn record_node(&mut self, register: &RegisterNode) -> Result<Reply, Refusal> {
         let known = self.node(register.node);
         match known {
             None => self.check_roster_room()?,
@@ -74,6 +82,9 @@ impl State {
         assert!(node.is_registered());
         if is_restarted || changes_queue {
             self.revoke_leases_of(register.node);
+        }
+        if changes_queue {
+            self.leave_pool(register.node);
         }
         if node.serves.is_some() {
             self.remove_node_models(register.node);
@@ -108,6 +119,7 @@ impl State {
     pub(super) fn drop_node(&mut self, node: NodeId) {
         self.revoke_leases_of(node);
         self.unindex_speed(node);
+        self.leave_pool(node);
         self.nodes.remove(&node);
         self.settle_reference_models();
         self.remove_node_models(node);

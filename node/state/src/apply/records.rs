@@ -4,7 +4,7 @@ use crate::command::{ForgetKeys, NoteAct, RaiseFeatures, SetSettings};
 use crate::limits;
 use crate::mutants::{self, Mutant};
 use crate::reply::{LogIndex, Refusal, Reply};
-use crate::settings::SettingChange;
+use crate::settings::{SettingChange, SettingValue, list_item};
 use crate::state::{FeatureLevel, State};
 use crate::trail::{Author, TrailRecord};
 
@@ -64,9 +64,11 @@ impl State {
 fn act_of(changes: &[SettingChange]) -> String {
     let changes: Vec<String> = changes
         .iter()
-        .map(|change| match change.value {
-            Some(value) => format!("{}={value}", change.key),
-            None => format!("{}=default", change.key),
+        .map(|change| match (change.value, list_item(&change.key)) {
+            (Some(SettingValue::Flag(true)), Some((list, item))) => format!("{list}+={item}"),
+            (_, Some((list, item))) => format!("{list}-={item}"),
+            (Some(value), None) => format!("{}={value}", change.key),
+            (None, None) => format!("{}=default", change.key),
         })
         .collect();
     let mut act = format!("set {}", changes.join(", "));

@@ -4,6 +4,7 @@ use crate::command::{Submit, TenantKey};
 use crate::job::{Job, JobId};
 use crate::keys::request_digest;
 use crate::limits;
+use crate::pools::PoolRefusal;
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::state::State;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ impl State {
                 return repeated(first.job, index, first.request == request_digest(submit));
             }
         }
+        self.check_queue(submit)?;
         self.check_room(submit)?;
         let archive = self.archive_of(submit)?;
         self.submit_sequence += 1;
@@ -60,11 +62,27 @@ impl State {
         submit
     }
 
+    /// Checks that a pool takes the job, and that a request to a served model names no pool.
+    fn check_queue(&self, submit: &Submit) -> Result<(), PoolRefusal> {
+        match (submit.queue.as_deref(), submit.protocol()) {
+            (Some(name), Some(protocol)) => self.check_pool(name, protocol, &submit.tenant),
+            (Some(name), None) if self.pool(name).is_some() => Err(PoolRefusal::Protocol),
+            _ => Ok(()),
+        }
+    }
+
     fn check_room(&self, submit: &Submit) -> Result<(), Refusal> {
         let name = submit.queue.as_deref();
         let own = self.queue_of(name);
-        if own.is_none() && self.served.len() >= limits::SERVED_QUEUES_MAX {
-            return Err(Refusal::QueueFull(number(limits::SERVED_QUEUES_MAX)));
+        if submit.is_transient() {
+            if own.is_none() && self.transient_queues().count() >= limits::SERVED_QUEUES_MAX {
+                return Err(Refusal::QueueFull(number(limits::SERVED_QUEUES_MAX)));
+            }
+        } else if !self.pools.is_empty() {
+            let waiting: usize = self.durable_queues().map(|it| it.queue.len()).sum();
+            if waiting >= limits::QUEUE_JOBS_MAX {
+                return Err(Refusal::QueueFull(number(limits::QUEUE_JOBS_MAX)));
+            }
         }
         let (queue_max, memory_max) = if self.has_level_2() {
             (self.queue_jobs_max(name), limits::JOBS_MAX)

@@ -14,10 +14,12 @@ impl State {
         }
         let job = self.indexed(&complete.job);
         // A later attempt may have resumed from a checkpoint, and would seem fast.
-        let is_sample = job.leases == 1 && consumed.pixel_steps > 0;
+        let is_sample = job.leases == 1 && consumed.pixel_steps > 0 && job.submit.queue.is_none();
         let jobs = if FeatureBug::UsageCountsAttempts.is_on() { job.leases.into() } else { 1 };
         let tenant = Arc::clone(&job.submit.tenant);
-        let totals = Totals::new(jobs, complete.artifacts.len() as u64, consumed);
+        let files = complete.artifacts.len() - usize::from(job.submit.is_workflow());
+        let totals = Totals::new(jobs, files as u64, consumed);
+        self.count_pool_time(complete.job, consumed.engine_us);
         self.usage.record(complete.finished_ms / DAY_MS, &tenant, &totals);
         if is_sample {
             self.usage.speed.record(consumed);

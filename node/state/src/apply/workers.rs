@@ -1,11 +1,12 @@
 //! Admits ephemeral workers, keeps their keys, and confines what is proposed on their behalf.
 
 use crate::auth::{API_KEYS_MAX, AuthRefusal};
-use crate::command::{Command, Complete, Revoke};
+use crate::command::{Command, Complete, RegisterNode, Revoke};
 use crate::fleet::{Admission, Enrollment, FleetChange, WorkerKey, worker_address};
 use crate::job::JobId;
 use crate::limits::WORKERS_MAX;
 use crate::mutants::FeatureBug;
+use crate::pools::{PoolChange, PoolRefusal};
 use crate::regions::{REGION_LABEL, RegionsChange};
 use crate::registry::{RegistryChange, RollbackCause, RolloutStep};
 use crate::reply::{LogIndex, Refusal, Reply};
@@ -112,23 +113,32 @@ impl State {
             let is_allowed = is_own || FeatureBug::WorkerEndsForeignLease.is_on();
             return is_allowed.then_some(()).ok_or(Refusal::UnknownJob);
         }
+        if let Some(it) = command.registration()
+            && self.worker_key_pool(worker).is_some_and(|pool| it.serves.as_deref() != Some(pool))
+        {
+            return Err(PoolRefusal::KeyScope.into());
+        }
+        let is_own =
+            |it: &RegisterNode| it.node == worker && it.address == record.address && !it.witness;
         let is_unsigned = |author: &Author| author.who.is_empty() && author.why.is_empty();
         let is_allowed = match command {
-            Command::RegisterNode(it) => {
-                it.node == worker
-                    && it.address == record.address
-                    && !it.witness
-                    && it.serves.is_none()
-            }
+            Command::RegisterNode(it) => is_own(it) && it.serves.is_none(),
+            Command::ChangePools(change) => match &**change {
+                PoolChange::Register(it, _) => is_own(it),
+                PoolChange::ReportCatalog(node, _) => *node == worker,
+                PoolChange::Add(..) | PoolChange::Remove(..) => false,
+            },
             Command::RemoveNode(it) => it.node == worker && it.author == Author::default(),
             Command::ChangeRegions(it) => {
                 matches!(it.change, RegionsChange::Report(node, _) if node == worker)
             }
+            Command::ChangeFleet(_) if self.worker_key_pool(worker).is_some() => false,
             Command::ChangeFleet(FleetChange::ReportMemory(node, _)) => *node == worker,
             Command::ChangeFleet(FleetChange::SetDefaults(label, defaults)) => {
                 self.fleet.defaults.get(label).is_none_or(|known| known == defaults)
                     && self.part(worker, []).registry.find(label).is_some()
             }
+            Command::ChangeRegistry(_) if self.worker_key_pool(worker).is_some() => false,
             Command::ChangeRegistry(it) => {
                 is_unsigned(&it.author) && self.allows_registry_change(worker, &it.change)
             }
@@ -170,6 +180,11 @@ impl State {
     /// Returns the id of a worker's key; `None` if it has the cluster token, or is a member.
     pub fn worker_key(&self, node: NodeId) -> Option<u64> {
         self.admission(node)?.key
+    }
+
+    /// Returns the only pool that a worker's key allows; `None` if it is not confined to one.
+    pub fn worker_key_pool(&self, node: NodeId) -> Option<&str> {
+        self.fleet.keys.get(&self.worker_key(node)?)?.pool.as_deref()
     }
 }
 

@@ -36,7 +36,7 @@ fn check_limits(job: &Job) -> Result<(), Violation> {
     within(job, "model", job.model.as_ref().map_or(0, |it| it.len()), limits::TEXT_BYTES_MAX)?;
     within(job, "cancel reason", job.cancel_reason.len(), limits::ERROR_BYTES_MAX)?;
     within(job, "cost", submit.cost as usize, limits::COST_MAX as usize)?;
-    within(job, "artifacts", job.artifacts.len(), limits::ARTIFACTS_MAX)?;
+    within(job, "artifacts", job.artifacts.len(), submit.artifacts_max())?;
     for attempt in &job.attempts {
         within(job, "error", attempt.error.len(), limits::ERROR_BYTES_MAX)?;
     }
@@ -151,7 +151,7 @@ fn check_phase(job: &Job) -> Result<(), Violation> {
     ensure(!is_stamped || job.phase.is_terminal(), Invariant::S1, || {
         format!("job {} is {} and has a time of its end", job.id(), job.phase.name())
     })?;
-    let has_images = succeeded && job.submit.queue.is_none();
+    let has_images = succeeded && !job.submit.is_transient();
     ensure(job.artifacts.is_empty() != has_images, Invariant::S1, || {
         let count = job.artifacts.len();
         format!("job {} is {} and has {count} artifacts", job.id(), job.phase.name())
@@ -193,7 +193,7 @@ pub(super) fn check_indexed(state: &State, job: &Job) -> Result<(), Violation> {
             queue.and_then(|it| it.at(Place::of(job))) == Some(waiting)
         }
         Phase::Leased(lease) => state.leases.contains(&(lease.node, id)),
-        _ if job.submit.queue.is_some() => state.served_ended.contains(&(job.finished, id)),
+        _ if job.submit.is_transient() => state.served_ended.contains(&(job.finished, id)),
         Phase::Succeeded | Phase::Failed | Phase::Cancelled => {
             state.ended.of(&job.phase).is_some_and(|set| set.contains(&(job.finished, id)))
         }

@@ -25,6 +25,8 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     }
     // Every entry is right, so none is missing if their number is.
     let entries = |job: &Arc<Job>| match (job.phase.is_terminal(), &job.submit.queue) {
+        (false, _) if job.submit.pool().is_some() => 4,
+        (true, _) if job.submit.pool().is_some() => 7,
         (false, _) => 2,
         (true, None) => 3,
         (true, Some(_)) => 5,
@@ -43,7 +45,9 @@ fn belongs(job: &Job, key: &Key, number: u64) -> bool {
         Order::Finished => number == job.finished.0 && job.can_be_purged(),
         Order::Backlog => number == job.finished.0 && job.awaits_archiving(),
     };
-    let fits_queue = match (&key.queue, &job.submit.queue) {
+    let served = job.submit.queue.as_ref().filter(|_| job.submit.is_transient());
+    let fits_queue = match (&key.queue, served) {
+        (Queue::Pool(name), None) => job.submit.pool() == Some(&**name),
         (Queue::Images, None) => !is_by_end || key.tenant.is_some(),
         (Queue::Served(name), Some(own)) => name == own,
         (Queue::AnyServed, Some(_)) => is_by_end && key.tenant.is_some(),
@@ -65,7 +69,7 @@ fn check_ranks(state: &State) -> Result<(), Violation> {
         // Jobs, bytes and the earliest end.
         let mut tenants: BTreeMap<&Arc<str>, ([u64; 2], u64)> = BTreeMap::new();
         for job in state.jobs.values().filter(|job| job.can_be_purged()) {
-            let kind = (job.submit.queue.is_some(), job.phase == Phase::Cancelled);
+            let kind = (job.submit.is_transient(), job.phase == Phase::Cancelled);
             if kind == (is_request, is_cancelled) {
                 let (held, oldest) =
                     tenants.entry(&job.submit.tenant).or_insert(([0; 2], u64::MAX));

@@ -1,23 +1,30 @@
-//! The invariants of the queues of served models.
+//! The invariants of the queues of served models and pools.
 
-use super::{Invariant, LEASES_MAX, Violation, ensure};
+use super::{Invariant, LEASES_MAX, Violation, WORKER_LEASES_MAX, ensure};
 use crate::archive::Archive;
 use crate::features;
 use crate::job::Job;
 use crate::limits::{
-    NAME_BYTES_MAX, NODES_MAX, SERVED_QUEUE_JOBS_MAX, SERVED_QUEUES_MAX, WORKERS_MAX,
+    NAME_BYTES_MAX, NODES_MAX, POOLS_MAX, QUEUE_JOBS_MAX, SERVED_QUEUE_JOBS_MAX, SERVED_QUEUES_MAX,
+    WORKERS_MAX,
 };
+use crate::pools::is_pool_name;
 use crate::state::State;
 
 pub(super) fn check(state: &State) -> Result<(), Violation> {
-    let count = state.served.len();
+    let count = state.transient_queues().count();
     ensure(count <= SERVED_QUEUES_MAX, Invariant::S6, || format!("{count} queues"))?;
     for (name, queue) in state.served.iter() {
         let jobs = queue.queue.len() + queue.leased;
-        ensure((1..=SERVED_QUEUE_JOBS_MAX + LEASES_MAX).contains(&jobs), Invariant::S6, || {
+        let most = match state.pool(name) {
+            Some(_) => QUEUE_JOBS_MAX + LEASES_MAX + WORKER_LEASES_MAX,
+            None => SERVED_QUEUE_JOBS_MAX + LEASES_MAX,
+        };
+        ensure((1..=most).contains(&jobs), Invariant::S6, || {
             format!("queue {name} has {jobs} jobs")
         })?;
     }
+    check_pools(state)?;
     for (name, queue) in state.queues() {
         let leased: usize = queue.fair.tenants.values().map(|tenant| tenant.leased).sum();
         ensure(queue.leased == leased && queue.queue.is_consistent(), Invariant::S7, || {
@@ -33,6 +40,17 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     ensure(!state.registry.nodes.keys().copied().any(has_upstream), Invariant::S10, || {
         "a node with an upstream is in the model registry".to_owned()
     })
+}
+
+fn check_pools(state: &State) -> Result<(), Violation> {
+    let most = if state.features.0 >= features::POOLS { POOLS_MAX } else { 0 };
+    let count = state.pools.len();
+    ensure(count <= most, Invariant::S6, || format!("{count} pools"))?;
+    for (name, pool) in state.pools() {
+        let fits = is_pool_name(name) && pool.catalogs.len() <= NODES_MAX + WORKERS_MAX + 1;
+        ensure(fits, Invariant::S6, || format!("pool {name:?} is outside its limits"))?;
+    }
+    Ok(())
 }
 
 fn check_routing(state: &State) -> Result<(), Violation> {
@@ -61,9 +79,14 @@ pub(super) fn check_job(state: &State, job: &Job) -> Result<(), Violation> {
         format!("job {id} is leased to a node of another queue")
     })?;
     let Some(name) = &submit.queue else { return Ok(()) };
-    let is_plain = job.archive == Archive::NotKept && job.model.is_none() && submit.model.is_none();
+    let protocol = state.pool(name).map(|pool| pool.protocol);
+    ensure(job.phase.is_terminal() || protocol == submit.protocol(), Invariant::S3, || {
+        format!("job {id} waits in {name:?}, which cannot run its kind")
+    })?;
+    let is_archived = job.archive != Archive::NotKept && submit.is_transient();
+    let is_plain = !is_archived && job.model.is_none() && submit.model.is_none();
     ensure(is_plain && is_name(state, name), Invariant::S7, || {
-        format!("job {id} cannot be a request for the served model {name:?}")
+        format!("job {id} cannot be in the queue {name:?}")
     })
 }
 

@@ -145,6 +145,8 @@ fn check_keys(state: &State) -> Result<(), Violation> {
 
 fn check_settings(state: &State) -> Result<(), Violation> {
     let version = state.settings.version();
+    settings::check_lists(state.settings.stored().map(|(key, ..)| key))
+        .map_err(|detail| violation(Invariant::S6, detail))?;
     let mut weights = 0;
     for (key, value, set) in state.settings.stored() {
         let change = SettingChange { key: key.to_string(), value: Some(value) };

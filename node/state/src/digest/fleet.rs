@@ -32,10 +32,13 @@ impl Encoder {
             out.bytes(receipt_key);
         });
         self.list(fleet.keys.values(), |out, key| {
-            let WorkerKey { id, name, created_ms, expires_ms, hash } = &**key;
+            let WorkerKey { id, name, created_ms, expires_ms, hash, pool } = &**key;
             out.tags(&[*id, *created_ms, *expires_ms]);
             out.text(name);
             out.bytes(&hash.0);
+            if out.level >= features::POOLS {
+                out.text(pool.as_deref().unwrap_or_default());
+            }
         });
         self.number(fleet.last_id);
     }

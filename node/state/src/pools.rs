@@ -1,0 +1,261 @@
+//! Pools: named queues whose jobs run on other image servers, from feature level 21 on.
+//!
+//! A pool's job is as durable as an image job, and shares its retention, lists and archive. It has a
+//! `Submit::queue`, as a request to a served model has; its kind tells the two apart. A pool stays
+//! when its last worker leaves, so that jobs can wait for the next one.
+
+use crate::command::{RegisterNode, Submit};
+use crate::job::{ArtifactRef, Digest, Job};
+use crate::limits::{ARTIFACTS_MAX, POOL_NAME_BYTES_MAX, POOLS_MAX, WORKFLOW_FILES_MAX};
+use crate::roster::{Node, NodeId};
+use crate::state::State;
+use crate::trail::Author;
+use imbl::OrdMap;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// The API of a pool's servers. The numbers are stored in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Protocol {
+    /// ComfyUI, which runs workflows.
+    ComfyUi = 1,
+    /// `/v1/images/generations` and `/v1/images/edits`.
+    OpenAiImages = 2,
+}
+
+/// What the cluster knows about a pool, apart from its jobs and workers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Pool {
+    /// It never changes.
+    pub protocol: Protocol,
+    /// The artifact that lists each worker's node classes and models. The last one outlives its worker.
+    pub catalogs: OrdMap<NodeId, Digest>,
+    /// A moving average of the engine time for each unit of a job's cost; 0 until a job has succeeded.
+    pub engine_us_mean: u64,
+}
+
+/// One change of the pools. Each is safe to repeat.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PoolChange {
+    /// Creates a pool that has no worker yet.
+    Add(String, Protocol, Author),
+    /// Removes a pool that has neither workers nor unfinished jobs.
+    Remove(String, Author),
+    /// Registers a worker of the pool that `RegisterNode::serves` names, and creates that pool.
+    Register(RegisterNode, Protocol),
+    /// Records a worker's catalog. If it has changed, the worker is tried again for the jobs that it declined.
+    ReportCatalog(NodeId, ArtifactRef),
+}
+
+/// Why a pool refuses a command. The numbers are sent between nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum PoolRefusal {
+    /// It does not exist.
+    #[error("no such pool; `atelier pool list` shows the pools")]
+    Unknown = 1,
+    /// It has another protocol.
+    #[error("a pool of this name has another protocol; choose another name, or remove that pool")]
+    Protocol = 2,
+    /// A served model has the name.
+    #[error("a served model has this name; choose another name for the pool")]
+    NameTaken = 3,
+    /// Its setting does not list the tenant.
+    #[error("the tenant may not use this pool; add it to the setting pools.tenants.<pool>")]
+    Tenant = 4,
+    /// It has workers or unfinished jobs.
+    #[error(
+        "the pool has workers or unfinished jobs; remove the workers and cancel the jobs first"
+    )]
+    InUse = 5,
+    /// There are too many.
+    #[error("the cluster has {POOLS_MAX} pools, its limit; remove one with `atelier pool remove`")]
+    Full = 6,
+    /// The worker's key is for another pool.
+    #[error("the worker token is for one pool only; name that pool with --serves")]
+    KeyScope = 7,
+}
+
+/// Whether a text can name a pool: letters, digits and `.-_`, beginning with a letter or a digit.
+pub fn is_pool_name(name: &str) -> bool {
+    name.len() <= POOL_NAME_BYTES_MAX
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
+}
+
+impl Protocol {
+    /// Every protocol.
+    pub const ALL: [Protocol; 2] = [Protocol::ComfyUi, Protocol::OpenAiImages];
+
+    /// Returns the word that the configuration and the APIs use.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Protocol::ComfyUi => "comfyui",
+            Protocol::OpenAiImages => "openai-images",
+        }
+    }
+
+    /// Returns the kind of its jobs.
+    pub const fn kind(self) -> &'static str {
+        match self {
+            Protocol::ComfyUi => "comfyui/v1",
+            Protocol::OpenAiImages => "openai_images/v1",
+        }
+    }
+
+    /// Parses what [`Protocol::name`] returns.
+    pub fn parse(name: &str) -> Option<Protocol> {
+        Protocol::ALL.into_iter().find(|it| it.name() == name)
+    }
+
+    /// Returns the protocol that runs a kind of job; `None` if no pool does.
+    pub fn of_kind(kind: &str) -> Option<Protocol> {
+        Protocol::ALL.into_iter().find(|it| it.kind() == kind)
+    }
+
+    /// Returns the protocol that is stored as a number.
+    pub fn from_number(number: u32) -> Option<Protocol> {
+        Protocol::ALL.into_iter().find(|it| *it as u32 == number)
+    }
+}
+
+impl fmt::Display for Protocol {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+impl PoolRefusal {
+    /// Returns the refusal that is sent as a number.
+    pub fn from_number(number: u64) -> Option<PoolRefusal> {
+        use PoolRefusal::{Full, InUse, KeyScope, NameTaken, Protocol, Tenant, Unknown};
+        let all = [Unknown, Protocol, NameTaken, Tenant, InUse, Full, KeyScope];
+        all.into_iter().find(|it| *it as u64 == number)
+    }
+}
+
+impl Pool {
+    /// Creates a pool that has run no job.
+    pub fn new(protocol: Protocol) -> Pool {
+        Pool { protocol, catalogs: OrdMap::new(), engine_us_mean: 0 }
+    }
+
+    /// Lists the different catalogs, first those that most workers have.
+    pub fn distinct_catalogs(&self) -> Vec<Digest> {
+        let mut counts: BTreeMap<Digest, usize> = BTreeMap::new();
+        self.catalogs.values().for_each(|digest| *counts.entry(*digest).or_default() += 1);
+        let mut digests = Vec::from_iter(counts.keys().copied());
+        digests.sort_by_key(|digest| Reverse(counts[digest]));
+        digests
+    }
+}
+
+impl Submit {
+    /// Returns the protocol of the job's pool; `None` if it runs on none.
+    pub fn protocol(&self) -> Option<Protocol> {
+        self.queue.as_ref().and_then(|_| Protocol::of_kind(&self.kind))
+    }
+
+    /// Returns the pool that runs the job.
+    pub fn pool(&self) -> Option<&str> {
+        self.protocol().and(self.queue.as_deref())
+    }
+
+    /// Whether it is a request to a served model, which ends with its client's connection and has
+    /// no stored result.
+    pub fn is_transient(&self) -> bool {
+        self.queue.is_some() && self.protocol().is_none()
+    }
+
+    /// Whether it is a workflow, whose last artifact is its manifest.
+    pub fn is_workflow(&self) -> bool {
+        self.protocol() == Some(Protocol::ComfyUi)
+    }
+
+    /// Returns how many artifacts its result may have.
+    pub fn artifacts_max(&self) -> usize {
+        if self.is_workflow() { WORKFLOW_FILES_MAX + 1 } else { ARTIFACTS_MAX }
+    }
+}
+
+impl Job {
+    /// Returns the files of its result: all artifacts but a workflow's manifest.
+    pub fn files(&self) -> &[ArtifactRef] {
+        &self.artifacts[..self.artifacts.len() - usize::from(self.manifest().is_some())]
+    }
+
+    /// Returns the manifest of a workflow that has succeeded.
+    pub fn manifest(&self) -> Option<&ArtifactRef> {
+        self.artifacts.last().filter(|_| self.submit.is_workflow())
+    }
+}
+
+impl State {
+    /// Returns a pool.
+    pub fn pool(&self, name: &str) -> Option<&Pool> {
+        self.pools.get(name)
+    }
+
+    /// Walks the pools by name.
+    pub fn pools(&self) -> impl Iterator<Item = (&str, &Pool)> {
+        self.pools.iter().map(|(name, pool)| (&**name, pool))
+    }
+
+    /// Returns the name of the pool that a node works for.
+    pub fn pool_of<'a>(&self, node: &'a Node) -> Option<&'a str> {
+        node.serves.as_deref().filter(|name| self.pools.contains_key(*name))
+    }
+
+    /// Checks that a pool exists with this protocol, and admits a tenant. `apply` decides with this.
+    ///
+    /// # Errors
+    /// The first of these that does not hold.
+    pub fn check_pool(
+        &self,
+        name: &str,
+        protocol: Protocol,
+        tenant: &str,
+    ) -> Result<(), PoolRefusal> {
+        if self.pool(name).ok_or(PoolRefusal::Unknown)?.protocol != protocol {
+            return Err(PoolRefusal::Protocol);
+        }
+        self.pool_admits(name, tenant).then_some(()).ok_or(PoolRefusal::Tenant)
+    }
+
+    /// Whether a tenant may submit jobs to a pool.
+    pub fn pool_admits(&self, name: &str, tenant: &str) -> bool {
+        self.pool(name).is_some()
+            && self.pool_tenants(name).iter().any(|it| [EVERY_TENANT, tenant].contains(it))
+    }
+
+    /// Returns the tenants of a pool, or [`EVERY_TENANT`].
+    ///
+    /// A workflow can read the files of others and run code, so a ComfyUI pool admits only the default
+    /// tenant until its setting lists others.
+    pub fn pool_tenants(&self, name: &str) -> Vec<&str> {
+        let listed = self.settings.pool_tenants(name);
+        match self.pool(name).map(|pool| pool.protocol) {
+            _ if !listed.is_empty() => listed,
+            Some(Protocol::OpenAiImages) => vec![EVERY_TENANT],
+            _ => vec![DEFAULT_TENANT],
+        }
+    }
+
+    /// Walks the workers of a pool on which a job can be tried, now or when they are back. One whose
+    /// server has never been ready may never be.
+    pub(crate) fn triable_in_pool<'a>(&'a self, name: &'a str) -> impl Iterator<Item = NodeId> {
+        let was_ready = |node: &Node| node.slots > 0 || !node.class.is_empty();
+        let has_catalog = move |id| self.pool(name).is_some_and(|it| it.catalogs.contains_key(&id));
+        let triable = move |(id, node): &(NodeId, &Node)| was_ready(node) || has_catalog(*id);
+        self.nodes_of(Some(name)).filter(triable).map(|(id, _)| id)
+    }
+}
+
+/// Stands for all tenants in the setting `pools.tenants.<pool>`.
+pub const EVERY_TENANT: &str = "*";
+/// The tenant of a job whose request and key name none.
+const DEFAULT_TENANT: &str = "default";

@@ -1,0 +1,146 @@
+//! Settings whose value is a list of texts, from feature level 21 on.
+//!
+//! Each item is stored as a flag of its own, under the key `LIST=ITEM`. So lists share the command,
+//! the versions, the history and the snapshot of all other settings.
+
+use super::{Field, SettingChange, SettingValue, Settings};
+use crate::limits::{NAME_BYTES_MAX, SETTINGS_CHANGES_MAX};
+use crate::pools::is_pool_name;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The setting that names the pool behind ComfyUI's routes at the root.
+pub const COMFY_POOL: &str = "comfy.pool";
+/// Precedes a pool's name in the setting that lists its tenants.
+pub const POOL_TENANTS_PREFIX: &str = "pools.tenants.";
+/// Items of all lists together. Filled by operators; at the limit `SetSettings` is refused.
+pub(crate) const LIST_ITEMS_MAX: usize = 4_096;
+
+/// A list setting with its value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListSetting {
+    /// Its full name.
+    pub key: String,
+    /// Ascending; empty by default.
+    pub items: Vec<String>,
+    /// Its row of the table, of which the key and the description apply.
+    pub field: &'static Field,
+    /// The newest version that added one of its items; 0 if it is empty.
+    pub version: u64,
+}
+
+const fn list(key: &'static str, about: &'static str) -> Field {
+    Field { key, default: SettingValue::Flag(false), least: 0, most: 1, unit: "", about }
+}
+
+/// The rows of the list settings.
+pub static LIST_FIELDS: [Field; 2] = [
+    list(
+        COMFY_POOL,
+        "the pool behind ComfyUI's routes at the root and under /api; empty: the only ComfyUI pool",
+    ),
+    list(
+        "pools.tenants.<pool>",
+        "the tenants that may use the pool, or *; empty: default for ComfyUI, all for openai-images",
+    ),
+];
+
+/// Finds the row of a list setting.
+pub fn list_field(key: &str) -> Option<&'static Field> {
+    match key.strip_prefix(POOL_TENANTS_PREFIX) {
+        Some(pool) => is_pool_name(pool).then_some(&LIST_FIELDS[1]),
+        None => (key == COMFY_POOL).then_some(&LIST_FIELDS[0]),
+    }
+}
+
+/// Splits the stored key of an item into its list's key and the item; `None` for any other key.
+pub fn list_item(stored_key: &str) -> Option<(&str, &str)> {
+    let (key, item) = stored_key.split_once('=')?;
+    (list_field(key).is_some() && is_item(key, item)).then_some((key, item))
+}
+
+fn is_item(key: &str, item: &str) -> bool {
+    match key {
+        COMFY_POOL => is_pool_name(item),
+        _ => (1..=NAME_BYTES_MAX).contains(&item.len()),
+    }
+}
+
+/// Checks the stored keys against the limits of lists.
+pub(crate) fn check_lists<'a>(keys: impl Iterator<Item = &'a Arc<str>>) -> Result<(), String> {
+    let lists: Vec<&str> = keys.filter_map(|key| Some(list_item(key)?.0)).collect();
+    if lists.len() > LIST_ITEMS_MAX {
+        return Err(format!("changes: expected at most {LIST_ITEMS_MAX} items in all lists"));
+    }
+    match lists.iter().filter(|key| **key == COMFY_POOL).count() {
+        0 | 1 => Ok(()),
+        count => Err(format!("{COMFY_POOL}: expected one pool, got {count}")),
+    }
+}
+
+impl Settings {
+    /// Returns the items of a list setting, ascending.
+    pub fn list(&self, key: &str) -> Vec<&str> {
+        let prefix: Arc<str> = format!("{key}=").into();
+        let stored = self.values.range(Arc::clone(&prefix)..);
+        stored.map_while(|(stored, _)| stored.strip_prefix(&*prefix)).collect()
+    }
+
+    /// Returns `comfy.pool` and every other list that has items, by key.
+    pub fn lists(&self) -> Vec<ListSetting> {
+        let empty = |key: &str| ListSetting {
+            key: key.to_owned(),
+            items: Vec::new(),
+            field: list_field(key).expect("it is a list"),
+            version: 0,
+        };
+        let mut lists = BTreeMap::from([(COMFY_POOL, empty(COMFY_POOL))]);
+        for (stored, _, version) in self.stored() {
+            let Some((key, item)) = list_item(stored) else { continue };
+            let list = lists.entry(key).or_insert_with(|| empty(key));
+            list.items.push(item.to_owned());
+            list.version = list.version.max(version);
+        }
+        lists.into_values().collect()
+    }
+
+    /// Returns the changes that give a list setting these items; none if it has them.
+    ///
+    /// # Errors
+    /// The text names the key, what was expected and what came.
+    pub fn list_changes(&self, key: &str, items: &[&str]) -> Result<Vec<SettingChange>, String> {
+        let cut = |text: &str| text[..text.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
+        if list_field(key).is_none() {
+            return Err(format!("{}: expected a setting that takes a list", cut(key)));
+        }
+        if let Some(item) = items.iter().find(|item| !is_item(key, item)) {
+            let expected = if key == COMFY_POOL { "a pool" } else { "a tenant" };
+            return Err(format!("{key}: expected the name of {expected}, got {:?}", cut(item)));
+        }
+        let old = BTreeSet::from_iter(self.list(key));
+        let new = BTreeSet::from_iter(items.iter().copied());
+        let change = |item: &&str| SettingChange {
+            key: format!("{key}={item}"),
+            value: new.contains(item).then_some(SettingValue::Flag(true)),
+        };
+        let changes = Vec::from_iter(old.symmetric_difference(&new).map(change));
+        match changes.len() {
+            0..=SETTINGS_CHANGES_MAX => Ok(changes),
+            count => Err(format!(
+                "{key}: expected at most {SETTINGS_CHANGES_MAX} items added or removed at a time, \
+                 got {count}"
+            )),
+        }
+    }
+
+    /// Returns the setting `comfy.pool`.
+    pub fn comfy_pool(&self) -> Option<&str> {
+        self.list(COMFY_POOL).first().copied()
+    }
+
+    /// Returns the setting `pools.tenants.<pool>`.
+    pub(crate) fn pool_tenants(&self, pool: &str) -> Vec<&str> {
+        self.list(&format!("{POOL_TENANTS_PREFIX}{pool}"))
+    }
+}
