@@ -1,10 +1,13 @@
 //! What tests and benchmarks of real processes share: the built programs, free ports, an S3 server,
 //! the production layout, and what happens when a prerequisite is missing.
 //!
-//! The hidden modules `disk` and `support` serve this workspace alone, and change with its tests.
+//! The hidden modules `comfyui`, `disk` and `support` serve this workspace alone, and change with
+//! its tests.
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod comfyui;
 mod controlnet;
 #[doc(hidden)]
 pub mod disk;
