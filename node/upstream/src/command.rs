@@ -26,29 +26,30 @@ const LAST_OUTPUT_MAX: Duration = Duration::from_millis(200);
 /// Bytes of a logged line; a longer one is split.
 const LINE_BYTES_MAX: u64 = 4096;
 
-/// Lets a server's output into the log only while it starts. Later output can quote prompts, in a
-/// form that no filter could recognise.
+/// Controls the server that [`supervise`] runs.
 #[derive(Default)]
-pub(crate) struct OutputGate {
-    is_open: AtomicBool,
+pub(crate) struct Process {
+    /// A server's output is logged only while it starts. Later output can quote prompts, in a form
+    /// that no filter could recognise.
+    logs_output: AtomicBool,
 }
 
-impl OutputGate {
+impl Process {
     /// Discards the output until the server is restarted.
-    pub(crate) fn close(&self) {
-        if self.is_open.swap(false, Ordering::SeqCst) {
+    pub(crate) fn close_output(&self) {
+        if self.logs_output.swap(false, Ordering::SeqCst) {
             tracing::info!("upstream server output is discarded from now on; it can quote prompts");
         }
     }
 }
 
 /// Keeps the command running until `stop`. An empty command only waits.
-pub(crate) async fn supervise(command: &[String], gate: &OutputGate, stop: &CancellationToken) {
+pub(crate) async fn supervise(command: &[String], process: &Process, stop: &CancellationToken) {
     let Some((program, arguments)) = command.split_first() else { return stop.cancelled().await };
     let mut backoff = BACKOFF_MIN;
     while !stop.is_cancelled() {
         let started = Instant::now();
-        let ended = run(program, arguments, gate, stop).await;
+        let ended = run(program, arguments, process, stop).await;
         if started.elapsed() >= BACKOFF_MAX {
             backoff = BACKOFF_MIN;
         }
@@ -67,10 +68,10 @@ pub(crate) async fn supervise(command: &[String], gate: &OutputGate, stop: &Canc
 async fn run(
     program: &str,
     arguments: &[String],
-    gate: &OutputGate,
+    process: &Process,
     stop: &CancellationToken,
 ) -> io::Result<ExitStatus> {
-    gate.is_open.store(true, Ordering::SeqCst);
+    process.logs_output.store(true, Ordering::SeqCst);
     let (mut watchdog, group) = start_watchdog()?;
     let mut server = without_node_variables(program)
         .args(arguments)
@@ -82,7 +83,7 @@ async fn run(
         .spawn()?;
     tracing::info!(program, pid = server.id(), "upstream server started");
     let (stdout, stderr) = (server.stdout.take(), server.stderr.take());
-    let output = futures_util::future::join(log_lines(stdout, gate), log_lines(stderr, gate));
+    let output = futures_util::future::join(log_lines(stdout, process), log_lines(stderr, process));
     let ended = async {
         if stop.run_until_cancelled(server.wait()).await.is_none() {
             let _ = kill_process_group(group, Signal::TERM);
@@ -130,11 +131,11 @@ fn without_node_variables(program: &str) -> Command {
     command
 }
 
-async fn log_lines(pipe: Option<impl AsyncRead + Unpin>, gate: &OutputGate) {
+async fn log_lines(pipe: Option<impl AsyncRead + Unpin>, process: &Process) {
     let Some(mut pipe) = pipe.map(BufReader::new) else { return };
     let mut line = Vec::new();
     while let Ok(1..) = (&mut pipe).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await {
-        if gate.is_open.load(Ordering::SeqCst) {
+        if process.logs_output.load(Ordering::SeqCst) {
             let text = String::from_utf8_lossy(&line);
             tracing::info!(line = text.trim_end(), "upstream server output");
         }
@@ -163,9 +164,7 @@ mod tests {
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let task =
-            tokio::spawn(
-                async move { supervise(&command, &OutputGate::default(), &stopped).await },
-            );
+            tokio::spawn(async move { supervise(&command, &Process::default(), &stopped).await });
         let ended = timeout(Duration::from_secs(60), async {
             fifo.read_exact(&mut [0; 3]).await.expect("the restarted server writes");
             drop(writer);

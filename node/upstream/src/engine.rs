@@ -83,7 +83,7 @@ impl Engine for UpstreamEngine {
     }
 
     fn ready(&self) -> watch::Receiver<EngineState> {
-        self.upstream.state()
+        self.upstream.server.state()
     }
 }
 
@@ -134,7 +134,7 @@ impl UpstreamEngine {
             ended,
             Err(EngineError::Failed(_) | EngineError::Crashed(_) | EngineError::Unfit(_))
         );
-        let is_down = has_failed && !self.upstream.recheck().await;
+        let is_down = has_failed && !self.upstream.server.recheck().await;
         if is_down && !was_begun { Err(unavailable()) } else { ended }
     }
 
@@ -162,7 +162,7 @@ impl UpstreamEngine {
         let is_unavailable = match head.status {
             401 | 403 | 404 => upstream.is_misconfigured(target).await,
             // From a healthy server it means overload.
-            503 => !upstream.recheck().await,
+            503 => !upstream.server.recheck().await,
             _ => false,
         };
         if is_unavailable {
@@ -191,7 +191,7 @@ impl UpstreamEngine {
                 was_begun: !error.is_connect(),
                 reason: format!("the connection to the upstream failed: {}", describe(error)),
             }),
-            () = self.upstream.timed_out() => {
+            () = self.upstream.server.timed_out() => {
                 Err(Failure { reason: "the upstream timed out".to_owned(), was_begun: true })
             }
         }

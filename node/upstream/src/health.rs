@@ -112,7 +112,7 @@ fn listing(
 }
 
 /// Reads the key at each check, so that it can be rotated without a restart.
-async fn authorization(key_file: &Path) -> Result<HeaderMap, String> {
+pub(crate) async fn authorization(key_file: &Path) -> Result<HeaderMap, String> {
     if key_file.as_os_str().is_empty() {
         return Ok(HeaderMap::new());
     }

@@ -50,8 +50,12 @@ impl Transport {
         headers: &HeaderMap,
         body: Bytes,
     ) -> RequestBuilder {
-        let request = self.client.post(format!("{}{}", self.url, path_of(endpoint)));
-        request.header(CONTENT_TYPE, "application/json").headers(headers.clone()).body(body)
+        self.post_to(path_of(endpoint), headers).header(CONTENT_TYPE, "application/json").body(body)
+    }
+
+    /// Begins a request that has no body yet.
+    pub(crate) fn post_to(&self, path: &str, headers: &HeaderMap) -> RequestBuilder {
+        self.client.post(format!("{}{path}", self.url)).headers(headers.clone())
     }
 
     /// Sends a request of the worker's own, and reads its whole response.
@@ -60,16 +64,21 @@ impl Transport {
         request: RequestBuilder,
         timeout: Duration,
     ) -> Result<(StatusCode, Vec<u8>), Unavailable> {
+        self.fetch_within(request, timeout, BODY_BYTES_MAX).await
+    }
+
+    /// As [`Transport::fetch`], for a response of up to `bytes_max`.
+    pub(crate) async fn fetch_within(
+        &self,
+        request: RequestBuilder,
+        timeout: Duration,
+        bytes_max: usize,
+    ) -> Result<(StatusCode, Vec<u8>), Unavailable> {
         let fetched = async {
-            let (mut response, mut body) = (self.send(request).await?, Vec::new());
-            while let Some(chunk) = response.chunk().await? {
-                body.extend_from_slice(&chunk);
-                if body.len() > BODY_BYTES_MAX {
-                    let text = "the upstream's response is too long; check engine.upstream";
-                    return Err(Unavailable::Misconfigured(text.to_owned()));
-                }
-            }
-            Ok((response.status(), body))
+            let response = self.send(request).await?;
+            let (status, body) = (response.status(), read_within(response, bytes_max).await?);
+            let text = "the upstream's response is too long; check engine.upstream";
+            Ok((status, body.ok_or_else(|| Unavailable::Misconfigured(text.to_owned()))?))
         };
         tokio::time::timeout(timeout, fetched).await.unwrap_or(Err(Unavailable::Unresponsive))
     }
@@ -109,6 +118,25 @@ impl From<reqwest::Error> for Unavailable {
             "cannot reach the upstream: {cause}; start it, or check engine.upstream"
         ))
     }
+}
+
+/// Reads a response's body; `None` if it has more than `bytes_max`.
+pub(crate) async fn read_within(
+    mut response: Response,
+    bytes_max: usize,
+) -> reqwest::Result<Option<Vec<u8>>> {
+    let announced = response.content_length().unwrap_or(0);
+    if announced > bytes_max as u64 {
+        return Ok(None);
+    }
+    let mut body = Vec::with_capacity(announced as usize);
+    while let Some(chunk) = response.chunk().await? {
+        if chunk.len() > bytes_max - body.len() {
+            return Ok(None);
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(Some(body))
 }
 
 pub(crate) fn path_of(endpoint: Endpoint) -> &'static str {

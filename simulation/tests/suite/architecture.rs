@@ -25,7 +25,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("net", "ports proto state", ""),
     ("storage", "ports state", ""),
     ("raft", "codec ports proto state storage", "net testing"),
-    ("upstream", "engine net openai ports proto state workflow", ""),
+    ("upstream", "engine net openai ports proto state workflow", "testing"),
     ("artifacts", "engine net ports proto state", ""),
     ("backup", "artifacts blobs engine ports proto raft state storage workflow", "net"),
     ("cluster", "artifacts codec engine net ports proto state", ""),

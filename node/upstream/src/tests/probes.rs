@@ -33,7 +33,7 @@ async fn a_healthy_server_that_refuses_the_worker_is_not_ready() {
     for (status, remedy) in [(401, "upstream_key_file"), (404, "upstream_model"), (500, "log")] {
         let refusal = post(async move || StatusCode::from_u16(status).expect("a status"));
         let server = Router::new().route("/v1/{*endpoint}", refusal);
-        let state = checked(server).await.state().borrow().clone();
+        let state = checked(server).await.server.state().borrow().clone();
         assert!(matches!(&state, EngineState::Unfit(why) if why.contains(remedy)), "{state:?}");
     }
 }
@@ -73,7 +73,7 @@ async fn requests_are_abandoned_only_when_two_checks_in_a_row_get_no_response() 
             _ => StatusCode::from_u16(later).expect("a status"),
         });
         let upstream = checked(embedder([1, 1]).route("/health", health)).await;
-        let ended = timeout(Duration::from_secs(330), upstream.timed_out()).await;
+        let ended = timeout(Duration::from_secs(330), upstream.server.timed_out()).await;
         assert_eq!(ended.is_ok(), is_abandoned, "{hung_checks} checks, then {later}");
     }
 }
