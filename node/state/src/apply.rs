@@ -65,7 +65,8 @@ impl State {
     /// When the index goes down: the log was replayed, which the caller must not do.
     pub fn apply(&mut self, index: LogIndex, command: &Command) -> Reply {
         self.mark_applied(index);
-        let judged = validate::check(command).and_then(|()| self.check_features(command));
+        let valid = validate::check_at(command, self.features.0);
+        let judged = valid.and_then(|()| self.check_features(command));
         judged.and_then(|()| self.execute(index, command)).unwrap_or_else(Reply::Refused)
     }
 
@@ -224,7 +225,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Returns how many artifacts a job's result may have. One that was purged may have been of any kind.
+    /// Returns how many artifacts a job's result may have. A purged job may have been of any kind.
     fn artifact_counts(&self, job: JobId) -> RangeInclusive<usize> {
         match self.job(job).map(|job| &job.submit) {
             Some(submit) if submit.is_transient() => 0..=0,

@@ -16,7 +16,10 @@ use std::iter::Peekable;
 /// Jobs that one call passes over, in serving order, because no free node may run them. Beyond
 /// them it considers the first jobs of each tenant, so that one tenant's backlog blocks no other.
 const SKIPPED_MAX: usize = 512;
-/// How many such first jobs one call considers, shared among the tenants.
+/// Declined jobs that one call passes over besides, in a pool. Its workers may differ in their
+/// models, so a long backlog may wait for one of them. The bound keeps a call within milliseconds.
+const DECLINED_SKIPPED_MAX: usize = 10_000;
+/// How many first jobs of tenants one call considers, shared among the tenants.
 const HEADS_MAX: usize = 4_096;
 
 /// Suggests leases for the jobs at the head of each queue, at most `limit` of them in all.
@@ -43,8 +46,8 @@ pub fn place(state: &State, alive: &BTreeSet<NodeId>, limit: usize) -> Vec<Assig
         let mut slots = Slots::new(state, queue, alive, &BTreeMap::new());
         let limit = limit.min(slots.count());
         let mut seen = BTreeSet::new();
-        // A pool's workers may differ in their models, so any number of jobs may wait for one of them.
-        let declined = queue.and_then(|name| state.pool(name)).map_or(0, |_| state.declined.len());
+        let pool = queue.and_then(|name| state.pool(name));
+        let declined = pool.map_or(0, |_| state.declined.len().min(DECLINED_SKIPPED_MAX));
         let in_order = state.queued_in(queue).take(limit + SKIPPED_MAX + declined);
         let in_order = in_order.map(|(_, job)| job);
         let heads = std::iter::once_with(|| heads(state, queue, limit)).flatten();

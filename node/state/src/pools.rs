@@ -7,6 +7,7 @@
 use crate::command::{RegisterNode, Submit};
 use crate::job::{ArtifactRef, Digest, Job};
 use crate::limits::{ARTIFACTS_MAX, POOL_NAME_BYTES_MAX, POOLS_MAX, WORKFLOW_FILES_MAX};
+use crate::mutants::FeatureBug;
 use crate::roster::{Node, NodeId};
 use crate::state::State;
 use crate::trail::Author;
@@ -121,6 +122,15 @@ impl Protocol {
     pub fn from_number(number: u32) -> Option<Protocol> {
         Protocol::ALL.into_iter().find(|it| *it as u32 == number)
     }
+
+    /// Returns whom a pool admits until its setting lists tenants. A workflow can read the files of
+    /// others and run code, so a ComfyUI pool is not open to all.
+    const fn default_tenant(self) -> &'static str {
+        match self {
+            Protocol::ComfyUi => DEFAULT_TENANT,
+            Protocol::OpenAiImages => EVERY_TENANT,
+        }
+    }
 }
 
 impl fmt::Display for Protocol {
@@ -228,21 +238,19 @@ impl State {
 
     /// Whether a tenant may submit jobs to a pool.
     pub fn pool_admits(&self, name: &str, tenant: &str) -> bool {
-        self.pool(name).is_some()
-            && self.pool_tenants(name).iter().any(|it| [EVERY_TENANT, tenant].contains(it))
+        let Some(pool) = self.pool(name) else { return false };
+        let admits = |item| match self.settings.lists_pool_tenant(name, item) {
+            Some(is_listed) => is_listed,
+            None => item == pool.protocol.default_tenant(),
+        };
+        admits(tenant) || admits(EVERY_TENANT) || FeatureBug::PoolTenantsIgnored.is_on()
     }
 
     /// Returns the tenants of a pool, or [`EVERY_TENANT`].
-    ///
-    /// A workflow can read the files of others and run code, so a ComfyUI pool admits only the default
-    /// tenant until its setting lists others.
     pub fn pool_tenants(&self, name: &str) -> Vec<&str> {
         let listed = self.settings.pool_tenants(name);
-        match self.pool(name).map(|pool| pool.protocol) {
-            _ if !listed.is_empty() => listed,
-            Some(Protocol::OpenAiImages) => vec![EVERY_TENANT],
-            _ => vec![DEFAULT_TENANT],
-        }
+        let default = self.pool(name).map_or(DEFAULT_TENANT, |pool| pool.protocol.default_tenant());
+        if listed.is_empty() { vec![default] } else { listed }
     }
 
     /// Walks the workers of a pool on which a job can be tried, now or when they are back. One whose
@@ -251,7 +259,8 @@ impl State {
         let was_ready = |node: &Node| node.slots > 0 || !node.class.is_empty();
         let has_catalog = move |id| self.pool(name).is_some_and(|it| it.catalogs.contains_key(&id));
         let triable = move |(id, node): &(NodeId, &Node)| was_ready(node) || has_catalog(*id);
-        self.nodes_of(Some(name)).filter(triable).map(|(id, _)| id)
+        let nodes = self.nodes_of(Some(name)).filter(triable).map(|(id, _)| id);
+        nodes.filter(|_| !FeatureBug::FirstDeclineFinal.is_on())
     }
 }
 

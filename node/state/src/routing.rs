@@ -68,7 +68,7 @@ impl State {
         reference.is_some_and(|reference| !is_same_model(reference, &node.model))
     }
 
-    /// Whether a node was declined for a request since its last attempt, or ever for an image job.
+    /// Whether a node was declined for a request since its last attempt, or ever for any other job.
     pub fn is_declined(&self, job: JobId, node: NodeId) -> bool {
         self.declined.get(&job).is_some_and(|nodes| nodes.contains(&node))
     }
@@ -89,7 +89,9 @@ impl State {
             Some((Arc::clone(served), Arc::clone(label)))
         };
         let names: BTreeSet<_> = self.nodes.values().filter_map(|it| it.serves.as_ref()).collect();
-        self.reference_models = names.into_iter().filter_map(reference).collect();
+        // A pool's workers may differ, and are too many to compare in pairs.
+        let names = names.into_iter().filter(|name| self.pool(name).is_none());
+        self.reference_models = names.filter_map(reference).collect();
     }
 }
 

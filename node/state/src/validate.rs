@@ -10,13 +10,14 @@ use crate::cluster::ClusterChange;
 use crate::command::{
     Command, Complete, RegisterNode, RemoveNode, Revoke, SetNode, SetSettings, Submit,
 };
+use crate::features;
 use crate::fleet::FleetChange;
 use crate::job::{ArtifactRef, JobId};
 use crate::lease::FencingToken;
 use crate::limits::{
-    ATTEMPTS_MAX, COST_MAX, FORGET_JOBS_MAX, FORGET_KEYS_MAX, HOLDERS_MAX, LABELS_MAX,
-    LOCATION_BYTES_MAX, NAME_BYTES_MAX, PARAMETERS_BYTES_MAX, POOL_NAME_BYTES_MAX, PRIORITY_MAX,
-    RELEASE_JOBS_MAX, SETTINGS_CHANGES_MAX, SLOTS_MAX, TEXT_BYTES_MAX, WARNINGS_MAX,
+    ARTIFACTS_MAX, ATTEMPTS_MAX, COST_MAX, FORGET_JOBS_MAX, FORGET_KEYS_MAX, HOLDERS_MAX,
+    LABELS_MAX, LOCATION_BYTES_MAX, NAME_BYTES_MAX, PARAMETERS_BYTES_MAX, POOL_NAME_BYTES_MAX,
+    PRIORITY_MAX, RELEASE_JOBS_MAX, SETTINGS_CHANGES_MAX, SLOTS_MAX, TEXT_BYTES_MAX, WARNINGS_MAX,
     WORKFLOW_FILES_MAX,
 };
 use crate::pools::{PoolChange, is_pool_name};
@@ -35,13 +36,18 @@ use std::ops::RangeInclusive;
 /// # Errors
 /// `Refusal::Invalid` alone; its text names the field, what was expected and what came.
 pub fn check(command: &Command) -> Result<(), Refusal> {
+    check_at(command, features::LATEST)
+}
+
+/// Checks a command against the limits of a feature level, which older nodes apply too.
+pub(crate) fn check_at(command: &Command, level: u32) -> Result<(), Refusal> {
     match command {
         Command::Submit(submit) => check_submit(submit),
         Command::Assign(assign) => {
             check_job(assign.job)?;
             check_node("node", assign.node)
         }
-        Command::Complete(complete) => check_complete(complete),
+        Command::Complete(complete) => check_complete(complete, level),
         Command::Fail(fail)
         | Command::FailExternal(fail)
         | Command::EndAttempt(fail, _)
@@ -87,7 +93,7 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
         Command::ChangeFleet(change) => check_fleet(change),
         Command::ChangePools(change) => check_pools(change),
         Command::Metered(_, command) => match **command {
-            Command::Complete(_) | Command::Cancel(_) => check(command),
+            Command::Complete(_) | Command::Cancel(_) => check_at(command, level),
             _ => Err(invalid("command", "Complete or Cancel", command.kind())),
         },
         Command::Charge(charge) => {
@@ -96,7 +102,7 @@ pub fn check(command: &Command) -> Result<(), Refusal> {
         }
         Command::OnBehalfOf(_, command) => match **command {
             Command::OnBehalfOf(..) => Err(invalid("caller", "one", "several")),
-            _ => check(command),
+            _ => check_at(command, level),
         },
     }
 }
@@ -201,10 +207,11 @@ fn check_submit(submit: &Submit) -> Result<(), Refusal> {
     submit.retry_of.map_or(Ok(()), check_job)
 }
 
-fn check_complete(complete: &Complete) -> Result<(), Refusal> {
+fn check_complete(complete: &Complete, level: u32) -> Result<(), Refusal> {
     check_holder(complete.job, complete.token)?;
     if !complete.artifacts.is_empty() {
-        check_artifact_count(complete, 1..=WORKFLOW_FILES_MAX + 1)?;
+        let most = if level >= features::POOLS { WORKFLOW_FILES_MAX + 1 } else { ARTIFACTS_MAX };
+        check_artifact_count(complete, 1..=most)?;
     }
     check_warnings(&complete.warnings)?;
     complete.artifacts.iter().try_for_each(check_artifact)

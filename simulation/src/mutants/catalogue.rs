@@ -111,6 +111,14 @@ const FEATURE_BUGS: &[Entry] = &[
         "a worker keeps its record and its leases after its key is revoked"),
     feature("worker-ends-foreign-lease", FeatureBug::WorkerEndsForeignLease,
         "a worker that knows a job's token ends the lease of another"),
+    feature("first-decline-final", FeatureBug::FirstDeclineFinal,
+        "a workflow fails when one worker lacks its model, although another has it"),
+    feature("pool-tenants-ignored", FeatureBug::PoolTenantsIgnored,
+        "a pool accepts the workflows of tenants that its setting does not list"),
+    feature("workflow-request-unneeded", FeatureBug::WorkflowRequestUnneeded,
+        "the inventory lacks a workflow's request, which is then neither copied nor kept"),
+    feature("workflow-files-reordered", FeatureBug::WorkflowFilesReordered,
+        "a workflow's files are recorded in another order than its manifest's"),
 ];
 
 /// The bugs of the queue, the log and the client library. [`all`] also lists the others.

@@ -6,6 +6,7 @@ use crate::capacity::AWAITED_WORKER;
 use crate::command::Fail;
 use crate::job::{Attempt, Job, JobId, Phase};
 use crate::lease::{FencingToken, Lease};
+use crate::limits::WORKERS_MAX;
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::NodeId;
 use crate::state::State;
@@ -104,7 +105,10 @@ impl State {
     fn declined_with(&self, job: JobId, node: NodeId) -> BTreeSet<NodeId> {
         let earlier = self.declined.get(&job).into_iter().flatten().copied();
         let exists = |node: &NodeId| *node == AWAITED_WORKER || self.nodes.contains_key(node);
-        earlier.filter(exists).chain([node]).collect()
+        // The reaper subtracts a pool's declines from the leases, those of departed workers too.
+        let keeps_all =
+            self.indexed(&job).submit.pool().is_some() && self.declined_count(job) < WORKERS_MAX;
+        earlier.filter(|node| keeps_all || exists(node)).chain([node]).collect()
     }
 
     fn requeue_without(&mut self, job: JobId, nodes: BTreeSet<NodeId>) {

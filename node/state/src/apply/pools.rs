@@ -45,7 +45,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Checks that a pool exists or can be created. The node `moving` may leave its served model for it.
+    /// Checks that a pool exists or can be created. The node `moving` may have served a model of
+    /// that name.
     fn is_new_pool(
         &self,
         name: &str,
@@ -75,6 +76,7 @@ impl State {
         self.record_node(register)?;
         if is_new {
             self.pools.insert(name, Pool::new(protocol));
+            self.settle_reference_models();
         }
         Ok(())
     }
@@ -82,16 +84,19 @@ impl State {
     fn record_catalog(&mut self, node: NodeId, digest: Digest) -> Result<(), Refusal> {
         let name = self.pool_of(self.node(node).ok_or(Refusal::UnknownNode)?);
         let name = name.ok_or(PoolRefusal::Unknown)?.to_owned();
-        let mut catalogs = self.pools[name.as_str()].catalogs.clone();
-        if catalogs.insert(node, digest) == Some(digest) {
+        let catalogs = &self.pools[name.as_str()].catalogs;
+        if catalogs.get(&node) == Some(&digest) {
             return Ok(());
         }
+        // Only a pool's sole catalog can have outlived its worker.
         let has_left =
             |id: &NodeId| self.node(*id).is_none_or(|it| self.pool_of(it) != Some(&name));
-        for id in Vec::from_iter(catalogs.keys().copied().filter(has_left)) {
-            catalogs.remove(&id);
+        let is_outdated = catalogs.keys().next().is_some_and(has_left);
+        let catalogs = &mut self.pools[name.as_str()].catalogs;
+        if is_outdated {
+            catalogs.clear();
         }
-        self.pools[name.as_str()].catalogs = catalogs;
+        catalogs.insert(node, digest);
         self.undecline(node);
         Ok(())
     }
@@ -106,10 +111,11 @@ impl State {
         }
     }
 
-    /// Adds a succeeded job to the mean engine time of its pool.
+    /// Adds a succeeded job to the mean engine time of its pool, unless it was not measured.
     pub(super) fn count_pool_time(&mut self, job: JobId, engine_us: u64) {
         let submit = &self.jobs[&job].submit;
-        if let Some(pool) = submit.pool().and_then(|name| self.pools.get_mut(name)) {
+        let name = submit.pool().filter(|_| engine_us > 0);
+        if let Some(pool) = name.and_then(|name| self.pools.get_mut(name)) {
             let (mean, sample) = (pool.engine_us_mean, engine_us / u64::from(submit.cost));
             pool.engine_us_mean =
                 if mean == 0 { sample } else { mean - mean / MEAN_PARTS + sample / MEAN_PARTS };

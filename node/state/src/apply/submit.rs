@@ -41,7 +41,8 @@ impl State {
             job.stamp = own.assigned;
         }
         self.insert(job);
-        assert!(self.images.queue.len() <= limits::QUEUE_JOBS_MAX);
+        // Leased jobs may have returned to a full image queue, which stops no other queue.
+        assert!(submit.queue.is_some() || self.images.queue.len() <= limits::QUEUE_JOBS_MAX);
         assert!(self.jobs_count() <= limits::JOBS_MAX);
         Ok(Reply::Submitted { job: submit.job, duplicate: false, log_index: index })
     }

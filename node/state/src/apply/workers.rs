@@ -63,7 +63,9 @@ impl State {
         self.check_worker_key(key).map_err(|refusal| Refusal::Invalid(refusal.to_string()))?;
         if !self.fleet.keys.contains_key(&key.id) {
             Arc::make_mut(&mut self.fleet).keys.insert(key.id, Arc::new(key.clone()));
-            let act = format!("create key {} with role worker", key.name);
+            let scope = key.pool.as_ref().map(|pool| format!(" for pool {pool}"));
+            let scope = scope.unwrap_or_default();
+            let act = format!("create key {} with role worker{scope}", key.name);
             self.note_act(TrailRecord { index, act, author: author.clone() });
         }
         Ok(Reply::Done)
@@ -78,7 +80,7 @@ impl State {
             return Err(AuthRefusal::Exists(other.name.clone()));
         }
         match self.fleet.keys.get(&key.id).or(self.fleet.key_named(&key.name)) {
-            Some(known) if known.hash == key.hash && known.name == key.name => Ok(()),
+            Some(it) if it.hash == key.hash && it.name == key.name && it.pool == key.pool => Ok(()),
             Some(known) => Err(AuthRefusal::Exists(known.name.clone())),
             None if self.fleet.keys.len() >= API_KEYS_MAX => Err(AuthRefusal::Full),
             None => Ok(()),

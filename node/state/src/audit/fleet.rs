@@ -35,7 +35,16 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     for (node, admission) in &fleet.admissions {
         let exists = admission.key.is_none_or(|key| fleet.keys.contains_key(&key));
         ensure(exists, Invariant::S6, || format!("worker {node} has a key that does not exist"))?;
+        let pool = admission.key.and_then(|key| fleet.keys[&key].pool.as_deref());
+        let record = state.node(*node).filter(|it| it.is_registered() && pool.is_some());
+        ensure(record.is_none_or(|it| it.serves.as_deref() == pool), Invariant::S3, || {
+            format!("worker {node} serves another queue than its key allows")
+        })?;
     }
+    let is_plain = fleet.keys.values().all(|key| key.pool.is_none());
+    ensure(state.features.0 >= features::POOLS || is_plain, Invariant::S7, || {
+        "a key for a pool below feature level 21".to_owned()
+    })?;
     let is_bounded = usage.days.len() <= DAYS_MAX
         && usage.rows() <= ROWS_MAX
         && usage.charged.len() <= CHARGED_MAX

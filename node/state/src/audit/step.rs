@@ -2,6 +2,7 @@
 //!
 //! Its cost grows with the number of changes: what two states share is passed over.
 
+mod pools;
 mod rest;
 mod workers;
 
@@ -37,7 +38,11 @@ pub fn check_step(
     if let Command::OnBehalfOf(Caller::Worker(worker), _) = command {
         workers::check_confined(before, *worker, after)?;
     }
+    pools::check(before, command.action(), reply, after)?;
     let command = match command.action() {
+        action @ Command::ChangePools(_) => {
+            &action.registration().cloned().map_or_else(|| action.clone(), Command::RegisterNode)
+        }
         Command::TooLarge(fail, _) | Command::EndAttempt(fail, Cause::Capacity) => {
             &declined_as(fail, after)
         }

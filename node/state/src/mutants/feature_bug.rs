@@ -1,6 +1,6 @@
 //! Planted bugs that show only where features meet.
 
-/// A bug in backups, kept results, access, rollouts, regions, served models or the fleet.
+/// A bug in backups, kept results, access, rollouts, regions, served models, pools or the fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 #[non_exhaustive]
@@ -40,6 +40,10 @@ pub enum FeatureBug {
     ReleasedJobDeleted,
     RevokedWorkerStays,
     WorkerEndsForeignLease,
+    FirstDeclineFinal,
+    PoolTenantsIgnored,
+    WorkflowRequestUnneeded,
+    WorkflowFilesReordered,
 }
 
 impl FeatureBug {

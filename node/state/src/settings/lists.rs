@@ -139,6 +139,13 @@ impl Settings {
         self.list(COMFY_POOL).first().copied()
     }
 
+    /// Whether `pools.tenants.<pool>` has an item, without walking it; `None` if it is empty.
+    pub(crate) fn lists_pool_tenant(&self, pool: &str, item: &str) -> Option<bool> {
+        let prefix = format!("{POOL_TENANTS_PREFIX}{pool}=");
+        let (first, _) = self.values.get_next(prefix.as_str())?;
+        first.starts_with(&prefix).then(|| self.values.contains_key((prefix + item).as_str()))
+    }
+
     /// Returns the setting `pools.tenants.<pool>`.
     pub(crate) fn pool_tenants(&self, pool: &str) -> Vec<&str> {
         self.list(&format!("{POOL_TENANTS_PREFIX}{pool}"))

@@ -23,6 +23,7 @@ pub(super) fn is_same(before: &State, after: &State) -> bool {
         && before.images.fair.virtual_times == after.images.fair.virtual_times
         && tags_changed(&before.images, &after.images).is_empty()
         && before.served == after.served
+        && before.pools == after.pools
         && before.keys.forgotten.diff(&after.keys.forgotten).next().is_none()
         && before.settings == after.settings
         && before.marked == after.marked
@@ -99,11 +100,11 @@ impl Step<'_> {
             *time = job.tag.max(*time);
         }
         if let Command::Revoke(revoke) = self.command
-            && let Some(job) = self.before.job(revoke.job).filter(|it| it.submit.queue.is_none())
-            && name.is_none()
+            && let Some(job) = self.before.job(revoke.job).filter(|it| !it.submit.is_transient())
+            && job.submit.queue.as_deref() == name
             && job.lease().is_some_and(|lease| self.after.is_declined(revoke.job, lease.node))
         {
-            // A job that was too large has not been served.
+            // A job that was declined has not been served.
             let class = usize::from(job.submit.priority);
             times[class] = times[class].min(after.fair.virtual_times[class]);
         }
@@ -250,6 +251,7 @@ impl Step<'_> {
             || may_register
             || is_risen
             || matches!(self.command, Command::SetNode(_) | Command::NoteAct(_))
+            || matches!(self.command, Command::ChangePools(_))
             || matches!(self.command, Command::ChangeFleet(FleetChange::CreateKey(..)));
         ensure(may_act || before.trail == after.trail, Invariant::S8, || {
             format!("the trail changed by {:?}", self.command)
@@ -324,6 +326,8 @@ impl Step<'_> {
             | Command::ChangeRegions(_)
             | Command::ChangeAuth(_)
             | Command::ChangeCluster(_) => true,
+            // `pools::check` has judged it.
+            Command::ChangePools(_) => true,
             _ => false,
         }
     }

@@ -38,7 +38,8 @@ pub(super) fn check_confined(
                 let is_kept = new.address == old.address
                     && new.draining == old.draining
                     && new.labels == old.labels;
-                (id, is_kept && !new.witness && new.serves.is_none())
+                let may_serve = new.serves.iter().all(|name| after.pools.contains_key(name));
+                (id, is_kept && !new.witness && may_serve)
             }
             DiffItem::Remove(id, _) => (id, true),
             DiffItem::Add(id, _) => (id, false),
@@ -47,6 +48,7 @@ pub(super) fn check_confined(
             format!("worker {worker} changed node {id}")
         })?;
     }
+    super::pools::check_confined(before, worker, after)?;
     let has_cluster_token = before.fleet.admissions.get(&worker).is_some_and(|it| it.key.is_none());
     let may_add_model = has_cluster_token && before.registry.active.is_none();
     let (mut old, new) = (before.fleet.defaults.iter(), &after.fleet.defaults);
