@@ -164,6 +164,9 @@ kills: tools ## Kill nodes with SIGKILL at random times, including during startu
 resume: tools ## Kill workers at random steps; plain, multistep, controlled and upscaled images must stay the same: make resume KILLS=50
 	@KILLS="$(KILLS)" $(SUITE) resume:: -- --nocapture
 
+pool-kills: setup ## Kill ComfyUI servers, their workers and the leader; every workflow must have one result: make pool-kills WORKFLOWS=200
+	@$(SUITE) pools::crashes::two_hundred -- --nocapture
+
 soak: tools ## Cancel jobs at random times and check for leaks: make soak CANCELS=1000
 	@CANCELS="$(CANCELS)" $(SUITE) cancel:: -- --nocapture
 

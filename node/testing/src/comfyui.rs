@@ -77,6 +77,12 @@ impl ComfyUi {
         format!("http://127.0.0.1:{}", self.port)
     }
 
+    /// Returns its port on loopback.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
     /// Returns the base directory, which holds `input`, `output` and `temp`.
     #[must_use]
     pub fn directory(&self) -> &Path {

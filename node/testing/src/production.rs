@@ -1,5 +1,6 @@
 //! The production layout: every feature that a real cluster has, set up as the manual describes.
 
+mod pools;
 mod workers;
 
 pub use workers::Worker;

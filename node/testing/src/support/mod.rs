@@ -416,6 +416,10 @@ impl Peer {
             Some(network) => network.command(self.id, &self.program),
             None => Command::new(&self.program),
         };
+        // A node rejects the tests' own variables as unknown keys.
+        for suffix in ["COMMAND", "URL", "WORKFLOW"] {
+            command.env_remove(format!("ATELIER_TEST_COMFYUI_{suffix}"));
+        }
         // Earlier releases reject this variable as an unknown key.
         command.env_remove("ATELIER_PROGRAMS").envs(setup.environment.iter().cloned());
         command.args(["start", "--config"]).arg(&self.config);
