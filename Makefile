@@ -204,7 +204,7 @@ mutants: tools ## Inject known bugs one at a time, and check that each is detect
 ##@ Benchmarks
 
 # Each runs the benchmark of its name, which reads its variables from the environment.
-BENCHES = bucket endurance failover fleet http keys log models queue served storage
+BENCHES = bucket endurance failover fleet http keys log models pool queue served storage
 $(BENCHES:%=bench-%): bench-%: tools
 	@$(BENCH) $*
 
@@ -216,6 +216,7 @@ bench-http: ## Compare HTTP with nginx and the engine alone, and three nodes' th
 bench-keys: ## Measure the cost of API keys, and the time that a revocation takes: make bench-keys PAIRS=11
 bench-log: ## Measure entries per second of one log, of a plain file and of three Raft nodes.
 bench-models: ## Compare a model's transfer to two nodes with a plain copy; needs 4 x GB of disk: make bench-models GB=5
+bench-pool: setup ## Compare a ComfyUI server's throughput behind a pool and alone: make bench-pool PAIRS=3
 bench-queue: ## Compare the queue with etcd, RabbitMQ and NATS; writes its section of docs/benchmarks.md.
 bench-served: ## Compare llama.cpp's throughput and first token through the cluster and directly: make bench-served STREAMS=8 PAIRS=5
 bench-storage: ## Measure the disk use, memory and restart time of one node's store after many jobs: make bench-storage JOBS=1000000
