@@ -18,6 +18,7 @@
 
 mod auth;
 mod backups;
+pub mod comfy;
 mod context;
 mod convert;
 mod diagnostics;
@@ -177,6 +178,7 @@ pub struct Gateway {
     reports: inventory::Reports,
     /// Each [`RelayMeter`] holds a clone until its request is counted.
     open_meters: Arc<()>,
+    comfy: comfy::Memory,
 }
 
 impl Gateway {
@@ -193,6 +195,7 @@ impl Gateway {
             departures: Default::default(),
             reports: Default::default(),
             open_meters: Arc::default(),
+            comfy: Default::default(),
             turns: input_images::Turns::default(),
             sent_uploads: input_images::SentUploads::default(),
             reading: Arc::default(),
