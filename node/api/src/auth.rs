@@ -12,7 +12,7 @@ pub(crate) mod worker_keys;
 use crate::convert::{self, Invalid};
 use crate::error::{refused, unavailable};
 use crate::jobs::submit::level_needed;
-use crate::messages::errors;
+use crate::messages::{errors, pools};
 use crate::models::excerpt;
 use crate::{Gateway, RequestContext};
 use atelier_proto::client::v1 as wire;
@@ -147,6 +147,9 @@ impl Gateway {
         if request.role == worker_keys::ROLE {
             return self.store_worker_key(context, request).await;
         }
+        if !request.pool.is_empty() {
+            return Err(pools::key_pool_needs_worker_role().status(Code::InvalidArgument));
+        }
         let key = key_of(&request, self.parts.clock.wall_ms())?;
         let named = wire::Author { who: request.who, why: request.why, at_ms: 0 };
         let author = self.author(context, Some(named))?;
@@ -236,6 +239,7 @@ fn describe(key: &ApiKey) -> wire::Key {
         tenant: key.tenant.clone(),
         created_ms: key.created_ms,
         expires_ms: key.expires_ms,
+        pool: String::new(),
     }
 }
 

@@ -4,19 +4,22 @@
 //! must not decide anything that needs a clock, a leader or a socket.
 
 mod list;
+mod pools;
 mod queue;
 mod served;
 mod settings;
 
 pub(super) use list::list_jobs;
+pub(super) use pools::{pool, pools};
 pub(super) use queue::{
     batch_accepted, batch_refused, check_batch, purge, queue_stats, retried, retry,
 };
-pub(super) use settings::{labels, setting_changes, settings, settings_history, trail};
+pub(super) use settings::{WantedSettings, labels, settings, settings_history, trail};
 
 use crate::members::Roster;
 use crate::messages::{Message, describe_fault, first_faults, invalid_request};
 use crate::{RequestContext, Trace};
+use atelier_engine::pool::images_of;
 use atelier_engine::port::Vitals;
 use atelier_engine::text_to_image::JobSpec;
 use atelier_ports::RaftStatus;
@@ -25,6 +28,7 @@ use atelier_proto::client::v1 as wire;
 use atelier_proto::metadata::EPHEMERAL_LABEL;
 use atelier_proto::peer::v1::WorkerStatus;
 use atelier_state::limits::{NAME_BYTES_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, TEXT_BYTES_MAX};
+use atelier_state::pools::Protocol;
 use atelier_state::{
     Archive, ArtifactRef, Attempt, CancelCause, Digest, Job, JobId, NodeId, Phase, State, Submit,
     Warning, warning,
@@ -77,8 +81,8 @@ pub(crate) struct Stamp {
 }
 
 /// A valid submission. It lacks only the [`Stamp`], which is made just before it is proposed.
+#[derive(Clone)]
 pub(crate) struct NewJob {
-    spec: JobSpec,
     id: Option<JobId>,
     deadline_s: u32,
     /// The rest of the command, as far as the request decides it.
@@ -90,9 +94,43 @@ pub(crate) struct NewJob {
 /// # Errors
 /// [`Invalid`] with every fault.
 pub(crate) fn new_job(
-    request: wire::SubmitRequest,
+    mut request: wire::SubmitRequest,
     context: &RequestContext,
 ) -> Result<NewJob, Invalid> {
+    let image = request.parameters.take();
+    let image = image.map(|wire::submit_request::Parameters::TextToImage(it)| it);
+    let (job, mut faults) = job_options(request, context);
+    if image.is_none() {
+        faults.push("parameters: expected text_to_image, got nothing; set a prompt".into());
+    }
+    match JobSpec::new(image.unwrap_or_default()) {
+        Ok(spec) if faults.is_empty() => Ok(job.with(spec.kind(), spec.encode(), spec.images)),
+        checked => {
+            let of_image = checked.err().into_iter().flatten().map(|it| describe_fault(&it));
+            let faults = Vec::from_iter(faults.into_iter().map(invalid_request).chain(of_image));
+            Err(Invalid(first_faults(faults.into_iter())))
+        }
+    }
+}
+
+/// Checks the submission of a workflow with these parameters. Its pool is chosen later.
+///
+/// # Errors
+/// [`Invalid`] with every fault.
+pub(crate) fn new_workflow(
+    request: wire::SubmitRequest,
+    parameters: Bytes,
+    context: &RequestContext,
+) -> Result<NewJob, Invalid> {
+    let request = wire::SubmitRequest { model_version: String::new(), ..request };
+    match job_options(request, context) {
+        (job, faults) if faults.is_empty() => Ok(job.with(Protocol::ComfyUi.kind(), parameters, 1)),
+        (_, faults) => Err(Invalid::of(faults)),
+    }
+}
+
+/// Reads what every kind of job has, and lists its faults.
+fn job_options(request: wire::SubmitRequest, context: &RequestContext) -> (NewJob, Vec<String>) {
     let mut faults = Vec::new();
     let id = match request.job_id.as_str() {
         "" => None,
@@ -114,18 +152,6 @@ pub(crate) fn new_job(
             PRIORITY_DEFAULT
         }
     };
-    let image = request.parameters.map(|wire::submit_request::Parameters::TextToImage(it)| it);
-    if image.is_none() {
-        faults.push("parameters: expected text_to_image, got nothing; set a prompt".into());
-    }
-    let spec = match JobSpec::new(image.unwrap_or_default()) {
-        Ok(spec) if faults.is_empty() => spec,
-        checked => {
-            let of_image = checked.err().into_iter().flatten().map(|it| describe_fault(&it));
-            let faults = Vec::from_iter(faults.into_iter().map(invalid_request).chain(of_image));
-            return Err(Invalid(first_faults(faults.into_iter())));
-        }
-    };
     let submit = Submit {
         tenant: or_default(tenant, TENANT_DEFAULT.to_owned()).into(),
         idempotency_key: (!key.is_empty()).then(|| key.into()),
@@ -136,25 +162,28 @@ pub(crate) fn new_job(
         model: (!request.model_version.is_empty()).then(|| request.model_version.into()),
         warnings: stored_warnings(request.warnings),
         keep: request.keep,
-        ..Submit::new(JobId(0), spec.kind(), Bytes::new())
+        ..Submit::new(JobId(0), "", Bytes::new())
     };
-    Ok(NewJob { spec, id, deadline_s: request.deadline_s, submit })
+    (NewJob { id, deadline_s: request.deadline_s, submit }, faults)
 }
 
 impl NewJob {
+    fn with(self, kind: &str, parameters: Bytes, cost: u32) -> NewJob {
+        NewJob { submit: Submit { kind: kind.into(), parameters, cost, ..self.submit }, ..self }
+    }
+
     /// Makes the command that accepts it.
     pub(crate) fn stamped(self, stamp: Stamp) -> Submit {
-        let NewJob { spec, id, deadline_s, submit } = self;
+        let NewJob { id, deadline_s, submit } = self;
         let deadline_s = or_default(u64::from(deadline_s), stamp.deadline_s);
         Submit {
             job: id.unwrap_or(stamp.job),
-            parameters: spec.encode(),
             tracestate: if stamp.has_tracestates { submit.tracestate } else { String::new() },
             submitted_ms: stamp.now_ms,
             attempts_max: stamp.attempts_max,
             deadline_ms: if deadline_s > 0 { stamp.now_ms + 1_000 * deadline_s } else { 0 },
             max_runtime_s: or_default(submit.max_runtime_s, stamp.max_runtime_s),
-            cost: if stamp.has_costs { spec.images } else { 1 },
+            cost: if stamp.has_costs { submit.cost } else { 1 },
             warnings: if stamp.has_warnings { submit.warnings } else { Vec::new() },
             ..submit
         }
@@ -256,6 +285,7 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
         _ => job.last_error().unwrap_or_default().to_owned(),
     };
     let made = || job.attempts.iter().filter(|attempt| attempt.was_made());
+    let served_model = job.submit.queue.as_deref().filter(|_| job.submit.is_transient());
     wire::Job {
         job_id: job.id().to_string(),
         phase: phase(&job.phase).into(),
@@ -270,7 +300,7 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
         token: job.last_token.map_or(0, |token| token.0),
         position,
         error,
-        artifacts: job.artifacts.iter().map(artifact).collect(),
+        artifacts: job.files().iter().map(artifact).collect(),
         failed_attempts: made().map(failed_attempt).collect(),
         retry_at_ms: job.retry_at_ms,
         deadline_ms: job.submit.deadline_ms,
@@ -279,7 +309,9 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
         parameters: parameters(job).map(wire::job::Parameters::TextToImage),
         model: job.model.as_deref().unwrap_or_default().to_owned(),
         warnings: job.warnings().map(warning_to_wire).collect(),
-        served_model: job.submit.queue.as_deref().unwrap_or_default().to_owned(),
+        served_model: served_model.unwrap_or_default().to_owned(),
+        pool: job.submit.pool().unwrap_or_default().to_owned(),
+        workflow: pools::workflow(job),
         path: served::path(job),
         waiting_reason: String::new(),
         archive: i32::from(match job.archive {
@@ -331,9 +363,13 @@ fn failed_attempt(attempt: &Attempt) -> wire::FailedAttempt {
     }
 }
 
-/// None for a kind that this version does not know.
-fn parameters(job: &Job) -> Option<wire::TextToImage> {
-    JobSpec::decode(&job.submit.kind, &job.submit.parameters).ok().map(JobSpec::into_wire)
+/// Returns the parameters of a job's images; `None` for a workflow, and for an unknown kind.
+pub(crate) fn parameters(job: &Job) -> Option<wire::TextToImage> {
+    let Submit { kind, parameters, .. } = &job.submit;
+    match images_of(kind, parameters) {
+        Some(of_pool) => of_pool.image,
+        None => JobSpec::decode(kind, parameters).ok().map(JobSpec::into_wire),
+    }
 }
 
 fn artifact(artifact: &ArtifactRef) -> wire::Artifact {
@@ -405,6 +441,7 @@ pub(crate) fn member(
         (false, false) => wire::MemberRole::Unspecified,
     };
     let known = state.node(node);
+    let pool = known.and_then(|n| state.pool(n.serves.as_deref()?));
     let address = status.addresses.get(&node).cloned();
     let opinion = opinions.get(&node).cloned().unwrap_or_default();
     let mut labels = known.map(|n| n.labels.clone()).unwrap_or_default();
@@ -431,6 +468,7 @@ pub(crate) fn member(
         memory_total_bytes: opinion.vitals.memory_total,
         celsius: opinion.vitals.celsius,
         serves: known.and_then(|n| n.serves.as_deref()).unwrap_or_default().to_owned(),
+        protocol: pool.map_or("", |pool| pool.protocol.name()).to_owned(),
         worker: state.is_ephemeral(node).then(|| worker_report(node, state, opinion)),
     }
 }

@@ -5,13 +5,14 @@
 //! the job, so that the client can ask again under the same id.
 
 use super::convert::Invalid;
-use crate::messages::{Message, Messages, errors, status_text};
+use crate::messages::{Message, Messages, errors, pools, status_text};
 use atelier_artifacts::FetchError;
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_ports::members::MembersError;
 use atelier_proto::metadata::{BOUND, LEADER, RETRY_AFTER, STORAGE};
 use atelier_state::Refusal;
-use atelier_state::limits::{NODES_MAX, REGISTERED_LORAS_MAX, VERSIONS_MAX};
+use atelier_state::limits::{NODES_MAX, POOLS_MAX, REGISTERED_LORAS_MAX, VERSIONS_MAX};
+use atelier_state::pools::PoolRefusal;
 use atelier_state::registry::RegistryRefusal;
 use atelier_state::usage::KeyLimit;
 use std::sync::Arc;
@@ -71,6 +72,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
         }
         Refusal::KeyLimitReached { retry_after_s, .. } => (Code::ResourceExhausted, Some(*retry_after_s)),
         Refusal::Registry(refusal) => (of_registry(*refusal).0, None),
+        Refusal::Pool(refusal) => (code_of_pool(*refusal), None),
         Refusal::RosterFull => (Code::ResourceExhausted, None),
         Refusal::IdempotencyConflict(_) => (Code::AlreadyExists, None),
         Refusal::UnknownJob | Refusal::UnknownNode => (Code::NotFound, None),
@@ -119,6 +121,7 @@ fn describe(refusal: &Refusal) -> Messages {
         Refusal::Paused => errors::queue_paused(),
         Refusal::Draining => errors::node_draining(),
         Refusal::Registry(refusal) => of_registry(*refusal).1,
+        Refusal::Pool(refusal) => pools::pool_refused(refusal),
         Refusal::Unsupported(level) => {
             return vec![errors::feature_level_too_low(level), errors::feature_level_rises()]
                 .into();
@@ -149,6 +152,28 @@ fn of_registry(refusal: RegistryRefusal) -> (Code, Message) {
         RegistryRefusal::Pinned => conflict(errors::model_pinned()),
         RegistryRefusal::Mixed => conflict(errors::rollout_with_mixed_versions()),
         RegistryRefusal::NoActiveVersion => conflict(errors::no_active_model()),
+    }
+}
+
+/// As [`refused`], with the names of the pool and of the job's tenant.
+pub(crate) fn refused_by_pool(refusal: PoolRefusal, pool: &str, tenant: &str) -> Status {
+    let message = match refusal {
+        PoolRefusal::Unknown => pools::pool_unknown(pool),
+        PoolRefusal::Protocol => pools::pool_protocol_differs(pool),
+        PoolRefusal::NameTaken => pools::pool_name_taken(pool),
+        PoolRefusal::Tenant => pools::pool_forbids_tenant(pool, tenant),
+        PoolRefusal::InUse => pools::pool_in_use(pool),
+        PoolRefusal::Full => pools::too_many_pools(POOLS_MAX),
+        _ => pools::pool_refused(refusal),
+    };
+    message.status(code_of_pool(refusal))
+}
+
+fn code_of_pool(refusal: PoolRefusal) -> Code {
+    match refusal {
+        PoolRefusal::Unknown => Code::NotFound,
+        PoolRefusal::Tenant | PoolRefusal::KeyScope => Code::PermissionDenied,
+        _ => Code::FailedPrecondition,
     }
 }
 

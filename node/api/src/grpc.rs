@@ -6,6 +6,7 @@ mod fleet;
 mod inventory;
 mod jobs;
 mod models;
+mod pools;
 mod regions;
 
 use crate::limits::guarded_body::kept;
@@ -184,7 +185,8 @@ impl Atelier for Gateway {
         request: Request<wire::SetSettingsRequest>,
     ) -> Result<Response<wire::SettingsReply>, Status> {
         let context = self.context_of(&request);
-        if request.get_ref().changes.iter().any(|change| change.key != QUEUE_PAUSED) {
+        let wire::SetSettingsRequest { changes, lists, .. } = request.get_ref();
+        if !lists.is_empty() || changes.iter().any(|change| change.key != QUEUE_PAUSED) {
             context.require(Permission::Admin)?;
         }
         self.change_settings(&context, request.into_inner()).await.map(Response::new)

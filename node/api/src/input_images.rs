@@ -135,6 +135,14 @@ impl Gateway {
         .await
     }
 
+    /// Converts a JPEG or a WebP to a PNG.
+    ///
+    /// # Errors
+    /// As [`Gateway::rewritten`].
+    pub async fn as_png(&self, image: Bytes) -> Result<Bytes, Status> {
+        self.rewritten(move || Ok(imaging::normalize(&image, usize::MAX, None)?)).await
+    }
+
     async fn by<T: Send + 'static>(
         &self,
         hands: &Shares,
@@ -164,32 +172,40 @@ impl Gateway {
     pub(crate) async fn put_artifact(
         &self,
         context: &RequestContext,
-        mut chunks: impl Stream<Item = Result<wire::ArtifactChunk, Status>> + Unpin,
+        chunks: impl Stream<Item = Result<wire::ArtifactChunk, Status>> + Unpin,
     ) -> Result<wire::Artifact, Status> {
         self.measured(context, "PutArtifact", async {
+            let data = chunks.map(|chunk| chunk.map(|chunk| chunk.data));
+            let bytes = self.gather(data, errors::image_too_large).await?;
+            // Only now: who sends slowly must not hold up others who begin from a picture.
+            let _turn = self.turn().await?;
+            Ok(self.put_picture(context, bytes).await?.0)
+        })
+        .await
+    }
+
+    /// Joins the chunks of an upload, and drops their stream so that nobody gives way for it.
+    pub(crate) async fn gather(
+        &self,
+        mut chunks: impl Stream<Item = Result<Bytes, Status>> + Unpin,
+        too_large: fn(usize) -> Message,
+    ) -> Result<Bytes, Status> {
         let mut bytes = BytesMut::new();
         loop {
             let chunk = tokio::select! {
+                biased;
                 chunk = chunks.next() => chunk,
                 () = self.parts.clock.sleep(SILENCE_MAX) => {
-                    let (got, silence) = (bytes.len(), SILENCE_MAX.as_secs());
-                    return Err(errors::image_upload_timeout(silence, got).status(Code::DeadlineExceeded));
+                    let text = errors::image_upload_timeout(SILENCE_MAX.as_secs(), bytes.len());
+                    return Err(text.status(Code::DeadlineExceeded));
                 }
             };
-            let Some(chunk) = chunk else { break };
-            bytes.extend_from_slice(&chunk?.data);
+            let Some(chunk) = chunk else { return Ok(bytes.freeze()) };
+            bytes.extend_from_slice(&chunk?);
             if bytes.len() > PICTURE_BYTES_MAX {
-                return Err(
-                    errors::image_too_large(PICTURE_BYTES_MAX).status(Code::InvalidArgument)
-                );
+                return Err(too_large(PICTURE_BYTES_MAX).status(Code::InvalidArgument));
             }
         }
-        // It has come, and nobody has to give way for it any more.
-        drop(chunks);
-        // Only now: who sends slowly must not hold up others who begin from a picture.
-        let _turn = self.turn().await?;
-        Ok(self.put_picture(context, bytes.freeze()).await?.0)
-}).await
     }
 
     /// Keeps a picture, as a PNG, here and on as many other peers as a result is kept; its width and height besides.
@@ -208,12 +224,9 @@ impl Gateway {
         };
         let (size, png) = self.beside(normalized).await?;
         let named = context.tenant.as_deref().unwrap_or_default();
-        let tenant = tenant_for(&context.principal.identity, named).to_owned();
-        let stored = self.keep(&Uploader { tenant, accepted: Vec::new() }, png).await?;
-        if let Ok(digest) = stored.digest.parse() {
-            // Its holders have just received it, so its first jobs need not send it again.
-            self.sent_uploads.take_if_due(digest, self.parts.clock.now());
-        }
+        let tenant = tenant_for(&context.principal.identity, named);
+        let stored = self.keep(&Uploader::of(tenant), png).await?;
+        self.note_sent(&stored);
         Ok((stored, size))
     }
 

@@ -32,6 +32,7 @@ pub use interpret::FieldFault;
 pub use kept::KeptJobs;
 pub use key_lookup::{BETWEEN_JOBS_MS, KeyedJob, Keys, Part};
 pub use meter::RelayMeter;
+pub(crate) use request::unknown_field_warnings;
 pub use request::{GenerateRequest, Interface};
 
 use super::error::refused;
@@ -41,6 +42,7 @@ use crate::auth::own_figures::{own_queued, positioned};
 use crate::jobs::wait::Waits;
 use crate::jobs::watch::Watch;
 use atelier_proto::client::v1 as wire;
+use atelier_state::lists::PhaseKind;
 use atelier_state::{Cancel, CancelCause, Command, Digest, JobId, LogIndex, Phase, Refusal};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -109,13 +111,25 @@ impl Gateway {
     /// Returns the name, the size and the free places of each limit on a tenant's unfinished jobs.
     /// For a tenant that callers are confined to, the other tenants' jobs take no places.
     pub fn queue_limits(&self, tenant: &str) -> Vec<(&'static str, usize, usize)> {
-        let state = self.view().state;
+        self.queue_limits_in("", tenant)
+    }
+
+    /// As [`Gateway::queue_limits`], for a pool; an empty name is the image queue.
+    pub fn queue_limits_in(&self, pool: &str, tenant: &str) -> Vec<(&'static str, usize, usize)> {
+        let (state, pool) = (self.view().state, Some(pool).filter(|name| !name.is_empty()));
+        let unfinished = || match pool {
+            Some(pool) => {
+                let phases = [PhaseKind::Queued, PhaseKind::Leased].into();
+                state.select_pool(pool, Some(tenant), phases).count()
+            }
+            None => state.tenant_jobs_count(tenant),
+        };
         let limit = |name, max: usize, taken| (name, max, max.saturating_sub(taken));
         let own = state.settings().queue_tenant_jobs_max();
-        let own = (own > 0).then(|| limit("tenant", own, state.tenant_jobs_count(tenant)));
+        let own = (own > 0).then(|| limit("tenant", own, unfinished()));
         let queued = match self.has_confined_callers(tenant) {
-            true => own_queued(&state, None, tenant),
-            false => state.queue_counts(None).queued,
+            true => own_queued(&state, pool, tenant),
+            false => state.queue_counts(pool).queued,
         };
         let all = limit("queue", state.settings().queue_jobs_max(), queued);
         own.into_iter().chain([all]).collect()

@@ -35,6 +35,7 @@ pub mod messages;
 mod models;
 pub mod mute;
 mod operations;
+mod pools;
 mod regions;
 mod settings;
 #[cfg(any(test, feature = "testing"))]
@@ -78,7 +79,7 @@ use atelier_ports::relay::Relays;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, Entropy, Log};
 use atelier_state::mutants::{self, Mutant};
-use atelier_state::{Command, JobId, LogIndex, Reply};
+use atelier_state::{Command, JobId, LogIndex, Refusal, Reply};
 use context::DEADLINE_DEFAULT;
 use error::unavailable;
 use limits::response_budget::Reading;
@@ -176,6 +177,7 @@ pub struct Gateway {
     configured_primary: String,
     departures: members::departure::Departures,
     reports: inventory::Reports,
+    manifests: pools::manifests::Manifests,
     /// Each [`RelayMeter`] holds a clone until its request is counted.
     open_meters: Arc<()>,
     comfy: comfy::Memory,
@@ -194,6 +196,7 @@ impl Gateway {
             configured_primary: String::new(),
             departures: Default::default(),
             reports: Default::default(),
+            manifests: Default::default(),
             open_meters: Arc::default(),
             comfy: Default::default(),
             turns: input_images::Turns::default(),
@@ -286,8 +289,14 @@ impl Gateway {
         deadline: Duration,
         what: &str,
     ) -> Result<(LogIndex, Reply), Status> {
+        let named = pools::named_by(&command);
         match self.parts.proposer.propose_within(self.with_caller(command), deadline).await {
-            Ok((_, Reply::Refused(refusal))) => Err(error::refused(&refusal)),
+            Ok((_, Reply::Refused(refusal))) => Err(match (refusal, named) {
+                (Refusal::Pool(refusal), Some((pool, tenant))) => {
+                    error::refused_by_pool(refusal, &pool, &tenant)
+                }
+                (refusal, _) => error::refused(&refusal),
+            }),
             Ok((index, reply)) => {
                 self.acknowledged.fetch_max(index.0, Ordering::Relaxed);
                 Ok((index, reply))

@@ -7,6 +7,7 @@ pub(crate) mod errors;
 mod excerpt;
 pub(crate) mod image_parameters;
 mod parameters;
+pub(crate) mod pools;
 pub(crate) mod tenants;
 pub(crate) mod warnings;
 
@@ -19,6 +20,7 @@ pub use image_parameters::{
 };
 pub(crate) use parameters::describe_unknown_lora;
 pub use parameters::{describe_fault, describe_option};
+pub use pools::{file_not_convertible, workflow_not_found, workflow_without_outputs};
 
 use atelier_proto::client::v1 as wire;
 use std::fmt;

@@ -2,7 +2,7 @@
 
 pub(crate) mod audit_log;
 
-use super::convert;
+use super::convert::{self, WantedSettings};
 use super::error::{not_proposed, refused};
 use super::{CATCH_UP_MAX, Gateway, RequestContext};
 use crate::Listed;
@@ -85,25 +85,23 @@ impl Gateway {
         self.measured(context, "SetSettings", async {
             let deadline = context.deadline;
             let author = self.author(context, request.author)?;
-            let changes = convert::setting_changes(request.changes)?;
-            if request.expected_version.is_none() && self.are_made(&changes).await {
+            let wanted = WantedSettings::read(request.changes, request.lists)?;
+            let is_plain = request.expected_version.is_none() && wanted.lists.is_empty();
+            if is_plain && self.are_made(&wanted.changes).await {
                 return Ok(convert::settings(&self.view().state));
             }
-            // An older node would stop at an entry that it cannot decode.
-            let needed = changes.iter().map(|change| level_of(&change.key)).max().unwrap_or(0);
-            if needed > features::SETTINGS.max(self.view().state.features()) {
-                self.catch_up_briefly().await;
-                level_needed(&self.view().state, needed, errors::setting_needs_level)?;
-            }
-            if changes.iter().any(starts_keeping) {
-                self.check_can_keep(&self.view().state)?;
-            }
+            self.check_settings(context, &wanted).await?;
             for _ in 0..TRIES_MAX {
-                let expected = match request.expected_version {
-                    Some(version) => version,
-                    None => self.current_settings().await.version,
-                };
-                let (changes, author) = (changes.clone(), author.clone());
+                self.catch_up_with_own_writes().await;
+                let state = self.view().state;
+                let (version, changes) = (state.settings_version(), wanted.changes_from(&state)?);
+                let expected = request.expected_version.unwrap_or(version);
+                match changes.is_empty() {
+                    true if expected == version => return Ok(convert::settings(&state)),
+                    true => return Err(refused(&Refusal::StaleVersion(version))),
+                    false => drop(state),
+                }
+                let author = author.clone();
                 let set = SetSettings { expected_version: expected, changes, author };
                 let command = self.with_caller(Command::SetSettings(set.clone()));
                 let index = match self.parts.proposer.propose_within(command, deadline).await {
@@ -135,6 +133,29 @@ impl Gateway {
             Err(errors::settings_contended().status(Code::FailedPrecondition))
         })
         .await
+    }
+
+    /// Refuses a change that the cluster cannot make yet.
+    async fn check_settings(
+        &self,
+        context: &RequestContext,
+        wanted: &WantedSettings,
+    ) -> Result<(), Status> {
+        let mut needed = wanted.changes.iter().map(|it| level_of(&it.key)).max().unwrap_or(0);
+        if !wanted.lists.is_empty() {
+            // A list's changes follow from its present items.
+            self.know_the_newest(context.deadline).await?;
+            needed = needed.max(features::POOLS);
+        }
+        // An older node would stop at an entry that it cannot decode.
+        if needed > features::SETTINGS.max(self.view().state.features()) {
+            self.catch_up_briefly().await;
+            level_needed(&self.view().state, needed, errors::setting_needs_level)?;
+        }
+        if wanted.changes.iter().any(starts_keeping) {
+            self.check_can_keep(&self.view().state)?;
+        }
+        Ok(())
     }
 
     /// Says whether the settings are so already, as the leader knows them: then there is nothing to write. Where no

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// The routes that accept a signed URL.
-const SIGNED: [&str; 4] = [
+const SIGNED: [&str; 6] = [
+    "GET /api/v1/jobs/{id}/workflow",
+    "GET /api/v1/jobs/{id}/outputs",
     "GET /api/v1/jobs/{id}/images/{index}",
     "GET /api/v1/artifacts/{digest}",
     "GET /api/v1/jobs/{id}/events",
@@ -130,6 +132,8 @@ const HTTP: &[(&str, Permission)] = &[
     ("GET /api/v1/jobs/{id}", Generate),
     ("GET /api/v1/jobs/{id}/events", Generate),
     ("GET /api/v1/jobs/{id}/images/{index}", Generate),
+    ("GET /api/v1/jobs/{id}/workflow", Generate),
+    ("GET /api/v1/jobs/{id}/outputs", Generate),
     ("GET /api/v1/events", Generate),
     ("GET /api/v1/artifacts/{digest}", Generate),
     ("GET /sdapi/v1/progress", Generate),
@@ -142,6 +146,8 @@ const HTTP: &[(&str, Permission)] = &[
     ("DELETE /api/v1/jobs/{id}/keep", Generate),
     ("POST /api/v1/jobs/{id}/retry", Generate),
     ("POST /api/v1/artifacts", Generate),
+    ("POST /api/v1/inputs", Generate),
+    ("POST /api/v1/workflows", Generate),
     ("POST /v1/images/generations", Generate),
     ("POST /v1/images/edits", Generate),
     ("POST /v1/chat/completions", Generate),
@@ -164,7 +170,8 @@ const HTTP: &[(&str, Permission)] = &[
     ("POST /sdapi/v1/refresh-checkpoints", Generate),
     ("POST /sdapi/v1/refresh-vae", Generate),
     ("POST /sdapi/v1/refresh-loras", Generate),
-    // The operation confines a caller to its tenant, and needs a current policy.
+    // The operations confine a caller to its tenant, and need a current policy.
+    ("GET /api/v1/pools", Any),
     ("GET /api/v1/usage", Any),
     // The cluster's status.
     ("GET /metrics", View),
@@ -190,6 +197,8 @@ const HTTP: &[(&str, Permission)] = &[
     ("POST /api/v1/models/rollout", Admin),
     ("POST /api/v1/models/promote", Admin),
     ("POST /api/v1/models/rollback", Admin),
+    ("PUT /api/v1/pools/{pool}", Admin),
+    ("DELETE /api/v1/pools/{pool}", Admin),
     ("POST /api/v1/backups", Admin),
     ("POST /api/v1/keys", Admin),
     ("GET /api/v1/keys", Admin),
@@ -250,6 +259,12 @@ const RPCS: &[(&str, Permission)] = &[
     ("/atelier.client.v1.Jobs/ListKeptJobs", Generate),
     // Its handler requires `Admin` of a caller without a tenant, and for another tenant's jobs.
     ("/atelier.client.v1.Jobs/DeleteJobs", Generate),
+    ("/atelier.client.v1.Pools/ListPools", Any),
+    ("/atelier.client.v1.Pools/AddPool", Admin),
+    ("/atelier.client.v1.Pools/RemovePool", Admin),
+    ("/atelier.client.v1.Pools/GetPoolScaling", View),
+    ("/atelier.client.v1.Pools/PutInput", Generate),
+    ("/atelier.client.v1.Pools/SubmitWorkflow", Generate),
     ("/atelier.client.v1.Inventory/GetInventory", View),
     ("/atelier.client.v1.Models/GetModels", Any),
     ("/atelier.client.v1.Models/ListLoras", Any),

@@ -269,7 +269,7 @@ impl Fields {
 }
 
 /// Removes a byte order mark. Windows PowerShell writes one, and by default UTF-16.
-fn utf8(body: &[u8]) -> std::borrow::Cow<'_, [u8]> {
+pub fn utf8(body: &[u8]) -> std::borrow::Cow<'_, [u8]> {
     let (unit, rest): (fn([u8; 2]) -> u16, _) = match body {
         [0xFF, 0xFE, rest @ ..] => (u16::from_le_bytes, rest),
         [0xFE, 0xFF, rest @ ..] => (u16::from_be_bytes, rest),

@@ -69,7 +69,7 @@ pub fn tell_job(http: &HttpState, job: &wire::Job, headers: &mut HeaderMap) {
     put(headers, "x-model-version", http.gateway.model_of(job));
     put(headers, "x-queue-position", job.position.to_string());
     let (mut policies, mut left) = (Vec::new(), Vec::new());
-    for (name, max, free) in http.gateway.queue_limits(&job.tenant) {
+    for (name, max, free) in http.gateway.queue_limits_in(&job.pool, &job.tenant) {
         policies.push(format!("\"{name}\";q={max};qu=\"concurrent-requests\""));
         left.push(format!("\"{name}\";r={free}"));
     }

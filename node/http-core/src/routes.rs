@@ -56,7 +56,7 @@ macro_rules! methods {
         }
     )*};
 }
-methods!(get, post, patch, delete);
+methods!(get, post, put, patch, delete);
 
 impl<S> Route<S> {
     pub fn named(mut self, id: &'static str, summary: &'static str) -> Self {

@@ -13,11 +13,12 @@ use crate::native::responses::admin::{AuditLog, Config, ConfigHistory, Findings}
 use crate::native::responses::cluster::{Leader, Member, Queue};
 use crate::native::responses::schema_of;
 use crate::routes::{Route, get, patch, post};
-use crate::schema::{Schema, any, map, range};
+use crate::schema::{Schema, any, any_of, array, map, range, string};
 use atelier_api::RequestContext;
 use atelier_http_core::body::Body;
 use atelier_http_core::request_bodies;
 use atelier_proto::client::v1 as wire;
+use atelier_state::settings::list_field;
 use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::Response;
@@ -41,8 +42,8 @@ request_bodies! {
 
     ConfigRequest(strict: false) {
         ..author: Author,
-        /// Keys and their new values
-        set: Value = map(setting_value()).required(),
+        /// Keys and their new values. A list takes an array, or items separated by commas
+        set: Value = map(any_of(setting_value(), any_of(array(string()), string()))).required(),
         /// The change is rejected if the settings have another version
         expect_version: u64,
     }
@@ -139,25 +140,39 @@ async fn config(State(http): State<HttpState>, call: HttpRequest, query: Query) 
 async fn set_config(State(http): State<HttpState>, request: Request) -> Answer {
     let (mut fields, context) = act(&http, request).await?;
     let sent = ConfigRequest::read(&mut fields);
-    let changes = changes(sent.set, &mut fields);
+    let (changes, lists) = changes(sent.set, &mut fields);
     fields.end()?;
     let (expected_version, author) = (sent.expect_version, Some(sent.author.into()));
-    let request = wire::SetSettingsRequest { expected_version, changes, author };
+    let request = wire::SetSettingsRequest { expected_version, changes, author, lists };
     Ok(ok(&Config::new(&http.gateway.change_settings(&context, request).await?)))
 }
 
-/// What `set` asks to change: a number or a flag for each key, and null for its default.
-fn changes(set: Option<Value>, fields: &mut Fields) -> Vec<wire::SettingChange> {
+/// What `set` asks to change: a number, a flag or a list for each key, and null for its default.
+fn changes(
+    set: Option<Value>,
+    fields: &mut Fields,
+) -> (Vec<wire::SettingChange>, Vec<wire::ListSetting>) {
     use wire::setting_value::Value::{Flag, Number};
     let Some(Value::Object(asked)) = set else {
         let message =
             "set: expected an object of keys and values, such as {\"queue.jobs_max\": 5000}"
                 .to_owned();
         fields.fault("set", message, "missing");
-        return Vec::new();
+        return Default::default();
     };
-    let mut changes = Vec::new();
+    let (mut changes, mut lists) = (Vec::new(), Vec::new());
     for (key, value) in asked {
+        if list_field(&key).is_some() {
+            match items_of(value) {
+                Some(items) => lists.push(wire::ListSetting { key, items, ..Default::default() }),
+                None => {
+                    let expected = "an array of strings, names separated by commas, or null";
+                    let text = format!("set: {key}: expected {expected}");
+                    fields.fault(&format!("set.{key}"), text, "value_error");
+                }
+            }
+            continue;
+        }
         let value = match value {
             Value::Null => None,
             Value::Bool(flag) => Some(Flag(flag)),
@@ -174,7 +189,18 @@ fn changes(set: Option<Value>, fields: &mut Fields) -> Vec<wire::SettingChange> 
         let value = value.map(|value| wire::SettingValue { value: Some(value) });
         changes.push(wire::SettingChange { key, value });
     }
-    changes
+    (changes, lists)
+}
+
+fn items_of(value: Value) -> Option<Vec<String>> {
+    match value {
+        Value::Null => Some(Vec::new()),
+        Value::String(text) => {
+            let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
+            Some(items.map(str::to_owned).collect())
+        }
+        other => serde_json::from_value(other).ok(),
+    }
 }
 
 async fn history(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
@@ -209,7 +235,7 @@ async fn set_paused(http: &HttpState, request: Request, paused: bool) -> Answer 
     fields.end()?;
     let value = wire::SettingValue { value: Some(wire::setting_value::Value::Flag(paused)) };
     let changes = vec![wire::SettingChange { key: PAUSED.to_owned(), value: Some(value) }];
-    let request = wire::SetSettingsRequest { expected_version: None, changes, author };
+    let request = wire::SetSettingsRequest { changes, author, ..Default::default() };
     http.gateway.change_settings(&context, request).await?;
     Ok(ok(&Queue::new(&http.gateway.read_queue(&context).await?)))
 }

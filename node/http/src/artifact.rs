@@ -1,4 +1,4 @@
-//! Serves image bytes, with entity tags, ranges and HEAD.
+//! Serves stored files, with entity tags, ranges and HEAD.
 
 use super::error::Problem;
 use crate::messages;
@@ -81,6 +81,9 @@ fn answer(status: StatusCode, bytes: Bytes, tag: &str, media_type: &str) -> Resp
     headers.insert(header::CACHE_CONTROL, forever);
     let nosniff = HeaderName::from_static("x-content-type-options");
     headers.insert(nosniff, HeaderValue::from_static("nosniff"));
+    if !["image/", "video/", "audio/"].iter().any(|kind| media_type.starts_with(kind)) {
+        headers.insert(header::CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
+    }
     response
 }
 

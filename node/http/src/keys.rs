@@ -33,6 +33,8 @@ request_bodies! {
         tenant: String,
         /// By default, or if 0, the key never expires
         expires_in_s: u64,
+        /// For the role worker: the only pool that it may serve
+        pool: String,
     }
 }
 
@@ -82,6 +84,7 @@ async fn create(State(http): State<HttpState>, request: Request) -> Answer {
         role: sent.role.unwrap_or_default(),
         tenant: sent.tenant.unwrap_or_default(),
         expires_in_s: sent.expires_in_s.unwrap_or_default(),
+        pool: sent.pool.unwrap_or_default(),
         fingerprint: String::new(),
         who,
         why,

@@ -23,6 +23,7 @@ mod models;
 mod native;
 mod openapi;
 mod options;
+mod pools;
 mod regions;
 mod sse;
 mod usage;
@@ -110,6 +111,7 @@ fn native_routes() -> Vec<routes::Route> {
     let groups = [
         routes::tagged("jobs", native::job_routes()),
         routes::tagged("cluster", cluster.into_iter().flatten().collect()),
+        routes::tagged("pools", pools::routes()),
         routes::tagged("models", models::routes()),
         routes::tagged("keys", keys::routes()),
     ];

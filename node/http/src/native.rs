@@ -3,6 +3,7 @@
 mod images;
 mod lists;
 pub(crate) mod responses;
+mod workflows;
 
 use super::error::{Fault, Problem};
 use super::fields::Fields;
@@ -89,7 +90,12 @@ pub(super) fn job_routes() -> Vec<Route> {
             .named("getCapabilities", "What a job may request, and the defaults")
             .returns(schema_of::<Takes>),
     ];
-    lists::routes().into_iter().chain(routes).chain(images::routes()).collect()
+    lists::routes()
+        .into_iter()
+        .chain(routes)
+        .chain(images::routes())
+        .chain(workflows::routes())
+        .collect()
 }
 
 pub(super) fn cluster_routes() -> Vec<Route> {
@@ -126,16 +132,23 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     http.attach_control_image(&call, control_image, &mut order.image).await?;
     order.image.source = http.source(&mut call, "image", given).await?;
     let accepted = http.gateway.submit_images(&call.context(), order).await?;
-    http.gateway.asked_alone(&accepted);
+    respond_to_submission(&http, &call, &accepted, waits).await
+}
+
+/// Returns an accepted job at once, or when it has succeeded if the client `waits`.
+async fn respond_to_submission(
+    http: &HttpState,
+    call: &HttpRequest,
+    accepted: &wire::SubmitReply,
+    waits: bool,
+) -> Answer {
+    http.gateway.asked_alone(accepted);
     let id = accepted.job_id.clone();
     let (status, told) = if waits {
         // Whoever submits a job by its own name asked for the job, and waiting is a convenience.
         (
             StatusCode::OK,
-            succeeded(
-                &http,
-                http.end_of(&call, &accepted, http.gateway.waiter(&id, false)).await?,
-            )?,
+            succeeded(http, http.end_of(call, accepted, http.gateway.waiter(&id, false)).await?)?,
         )
     } else {
         http.gateway.catch_up(atelier_state::LogIndex(accepted.log_index)).await;
@@ -150,11 +163,11 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
         (StatusCode::ACCEPTED, job.unwrap_or_else(|_| unseen()))
     };
     let mut response = reply(status, &Job::with_events_url(&told, &http.links(&call.identity)));
-    tell_job(&http, &told, response.headers_mut());
+    tell_job(http, &told, response.headers_mut());
     let headers = response.headers_mut();
     let location = HeaderValue::try_from(format!("/api/v1/jobs/{id}")).ok();
     headers.extend(location.map(|location| (header::LOCATION, location)));
-    tell_replayed(&accepted, headers);
+    tell_replayed(accepted, headers);
     Ok(response)
 }
 

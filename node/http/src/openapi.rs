@@ -114,6 +114,7 @@ fn path_schema(name: &str) -> Schema {
         "digest" => string().with("pattern", "^[0-9A-Fa-f]{64}$").about("BLAKE3, in hexadecimal"),
         "node" => at_least(1).about("A member's id"),
         "name" => crate::keys::key_name(),
+        "pool" => crate::pools::pool_name(),
         _ => string().with("minLength", 1),
     }
 }

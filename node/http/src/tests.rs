@@ -400,7 +400,8 @@ fn only_the_web_ui_and_the_document_have_undeclared_routes() {
 async fn every_query_parameter_that_is_read_is_in_the_contract_and_no_other() {
     let document = door().get("/openapi.json").await.json();
     let operations = document["paths"].as_object().expect("paths").values();
-    let parameters = operations.flat_map(|path| path["get"]["parameters"].as_array()).flatten();
+    let operations = operations.flat_map(|path| [&path["get"], &path["post"]]);
+    let parameters = operations.flat_map(|it| it["parameters"].as_array()).flatten();
     let told = parameters.filter(|one| one["in"] == "query").map(|one| one["name"].to_string());
     let mut read = BTreeSet::new();
     for source in http_sources() {

@@ -34,4 +34,4 @@ pub use encode::{mask_to_png, to_jpeg, to_png, to_webp};
 pub use error::Error;
 pub use mask::{mask, mask_of_transparency, selects_nothing};
 pub use resize::{Crop, cover, cover_mask, thumbnail};
-pub use upload::{Header, header, normalize, tenant_of};
+pub use upload::{Header, header, is_plain, normalize, tenant_of};

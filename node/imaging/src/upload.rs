@@ -3,6 +3,7 @@
 //! An upload may later serve as an input image or as a mask, so it keeps its transparency.
 
 use crate::Error;
+use crate::container::png::{Chunk, SIGNATURE, chunks};
 use crate::decode::{decode_checked, divided};
 use bytes::Bytes;
 use image::DynamicImage;
@@ -13,6 +14,8 @@ use std::io::Cursor;
 const PROFILE_IGNORED: &str = "atelier:profile-ignored";
 /// The keyword of a text chunk that names the tenant who uploaded the image.
 const TENANT: &str = "atelier:tenant";
+/// A longer text is no tenant.
+const TENANT_BYTES_MAX: usize = 1_024;
 /// No job uses an image with a longer side as it is stored.
 const JOB_SIDE_MAX: u32 = 2_048;
 /// A PNG that would grow by more than this factor is compressed again, more thoroughly.
@@ -76,10 +79,30 @@ pub fn header(png: &[u8]) -> Result<Header, Error> {
     })
 }
 
-/// Returns the tenant that a stored PNG names. Only [`normalize`] writes one.
+/// Returns the tenant that a PNG names in the way of [`normalize`]. Any file may be given: this reads
+/// only its first chunks, and inflates nothing.
 pub fn tenant_of(png: &[u8]) -> Option<String> {
-    let reader = png::Decoder::new(Cursor::new(png)).read_info().ok()?;
-    reader.info().utf8_text.iter().find(|text| text.keyword == TENANT)?.get_text().ok()
+    // The header and the mark of an ignored profile may precede it.
+    chunks(png).take(3).find_map(|chunk| tenant_in(&chunk)).map(str::to_owned)
+}
+
+/// Whether a file is a PNG that has only its pixels, and the marks that [`normalize`] writes.
+pub fn is_plain(file: &[u8]) -> bool {
+    let (mut length, mut has_ended) = (SIGNATURE.len(), false);
+    let has_only_known = chunks(file).enumerate().all(|(at, chunk)| {
+        (length, has_ended) = (length + chunk.data.len() + 12, chunk.kind == b"IEND");
+        let is_mark = tenant_in(&chunk).is_some()
+            || chunk.kind == b"tEXt"
+                && chunk.data.strip_suffix(b"\0") == Some(PROFILE_IGNORED.as_bytes());
+        [b"IHDR", b"IDAT", b"IEND"].contains(&chunk.kind) || is_mark && at < 3
+    });
+    has_only_known && has_ended && length == file.len()
+}
+
+fn tenant_in<'a>(chunk: &Chunk<'a>) -> Option<&'a str> {
+    // After the keyword: not compressed, no method, no language and no translated keyword.
+    let name = chunk.data.strip_prefix(TENANT.as_bytes())?.strip_prefix(&[0; 5])?;
+    (chunk.kind == b"iTXt" && name.len() <= TENANT_BYTES_MAX).then(|| str::from_utf8(name).ok())?
 }
 
 fn encode(
@@ -108,6 +131,23 @@ fn encode(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_compressed_mark_is_not_inflated() {
+        let mut mark = png::text_metadata::ITXtChunk::new(TENANT, "ada");
+        mark.compressed = true;
+        let mut file = Vec::new();
+        let mut writer = png::Encoder::new(&mut file, 1, 1).write_header().expect("a header");
+        writer.write_text_chunk(&mark).expect("a text");
+        writer.write_image_data(&[0]).expect("a pixel");
+        writer.finish().expect("an end");
+        assert_eq!((tenant_of(&file), is_plain(&file)), (None, false));
+
+        let image = image::RgbImage::new(16, 16).into();
+        let marked =
+            encode(&image, DeflateCompression::Level(1), true, Some("ada")).expect("a PNG");
+        assert_eq!((tenant_of(&marked).as_deref(), is_plain(&marked)), (Some("ada"), true));
+    }
 
     #[test]
     fn a_large_repetitive_png_stays_small() {

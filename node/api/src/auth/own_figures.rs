@@ -23,13 +23,20 @@ impl Gateway {
     }
 }
 
-/// Replaces the positions of a tenant's jobs, all in one queue, by those among its own jobs.
+/// Replaces the positions of a tenant's jobs by those among its own jobs in the same queue.
 pub(crate) fn own_positions(state: &State, tenant: Option<&str>, jobs: &mut [wire::Job]) {
-    let Some((tenant, first)) = tenant.zip(jobs.iter().find(|job| job.position > 0)) else {
-        return;
-    };
-    let queue = first.served_model.clone();
-    let queue = Some(queue.as_str()).filter(|name| !name.is_empty());
+    let Some(tenant) = tenant else { return };
+    let mut queues: BTreeMap<String, Vec<&mut wire::Job>> = BTreeMap::new();
+    for job in jobs.iter_mut().filter(|job| job.position > 0) {
+        let queue = if job.pool.is_empty() { &job.served_model } else { &job.pool };
+        queues.entry(queue.clone()).or_default().push(job);
+    }
+    for (queue, jobs) in queues {
+        own_positions_in(state, Some(queue.as_str()).filter(|it| !it.is_empty()), tenant, jobs);
+    }
+}
+
+fn own_positions_in(state: &State, queue: Option<&str>, tenant: &str, jobs: Vec<&mut wire::Job>) {
     let queued = own_queued(state, queue, tenant);
     if queued == state.queue_counts(queue).queued {
         return;
@@ -38,7 +45,7 @@ pub(crate) fn own_positions(state: &State, tenant: Option<&str>, jobs: &mut [wir
     let own = head.filter(|(_, job)| *job.submit.tenant == *tenant).map(|(id, _)| *id);
     // The last one needs no search.
     let positions: BTreeMap<JobId, u64> = own.take(queued.saturating_sub(1)).zip(1..).collect();
-    for job in jobs.iter_mut().filter(|job| job.position > 0) {
+    for job in jobs {
         let found = job.job_id.parse().ok().and_then(|id: JobId| positions.get(&id).copied());
         job.position = found.unwrap_or(queued.max(1) as u64);
     }
@@ -53,7 +60,14 @@ pub(crate) fn positioned(state: &State, job: &Job, tenant: Option<&str>) -> wire
 
 /// Counts a tenant's jobs that wait in a queue.
 pub(crate) fn own_queued(state: &State, queue: Option<&str>, tenant: &str) -> usize {
-    state.select(queue, Some(tenant), [PhaseKind::Queued].into()).count()
+    let in_pool = |pool| state.select_pool(pool, Some(tenant), [PhaseKind::Queued].into()).count();
+    let listed = || state.select(queue, Some(tenant), [PhaseKind::Queued].into()).count();
+    match queue {
+        Some(name) if state.pool(name).is_some() => in_pool(name),
+        Some(_) => listed(),
+        // The list of image jobs has those of the pools too.
+        None => listed() - state.pools().map(|(name, _)| in_pool(name)).sum::<usize>(),
+    }
 }
 
 /// Counts only a tenant's image jobs in a status.

@@ -78,6 +78,8 @@ impl Gateway {
             return Ok(fetched);
         }
         let is_visible = match &fetched {
+            // A worker can write any mark into a result.
+            Ok(_) if self.view().state.artifact_holders(&digest).is_some() => false,
             Ok(png) => atelier_imaging::tenant_of(png).is_some_and(|tenant| identity.sees(&tenant)),
             // It may be the caller's upload, so the caller must be told to retry.
             Err(FetchError::Unavailable { .. }) => true,

@@ -67,10 +67,14 @@ impl Gateway {
         if !request.tenant.is_empty() {
             return Err(errors::worker_key_has_tenant().status(Code::InvalidArgument));
         }
-        let key = WorkerKey::new(id, name, now_ms, expires_ms, hash);
+        let mut key = WorkerKey::new(id, name, now_ms, expires_ms, hash);
+        key.pool = Some(request.pool).filter(|pool| !pool.is_empty());
         let named = wire::Author { who: request.who, why: request.why, at_ms: 0 };
         let author = self.author(context, Some(named))?;
         self.state_for_workers(context).await?.check_worker_key(&key).map_err(status_of)?;
+        if key.pool.is_some() {
+            self.check_has_pools().await?;
+        }
         self.change_worker_keys(context, FleetChange::CreateKey(key.clone(), author)).await?;
         // A retry returns the times of the first request.
         let stored = self.view().state.fleet().keys.get(&id).cloned();
@@ -105,6 +109,7 @@ pub(super) fn describe(key: &WorkerKey) -> wire::Key {
         tenant: String::new(),
         created_ms: key.created_ms,
         expires_ms: key.expires_ms,
+        pool: key.pool.clone().unwrap_or_default(),
     }
 }
 

@@ -33,7 +33,10 @@ pub(crate) fn list_jobs(
         return Ok(wire::ListJobsReply::default());
     }
     let served = Some(request.served_model.as_str()).filter(|model| !model.is_empty());
-    let selection = state.select(served, tenant, phases);
+    let selection = match request.pool.as_str() {
+        "" => state.select(served, tenant, phases),
+        pool => state.select_pool(pool, tenant, phases),
+    };
     let matches = |job: &Job| {
         #[cfg(test)]
         tests::VISITED.set(tests::VISITED.get() + 1);
@@ -66,6 +69,9 @@ fn parse(request: &wire::ListJobsRequest) -> Result<(BTreeSet<PhaseKind>, usize,
     let limit = if request.limit == 0 { LIST_JOBS_DEFAULT } else { request.limit as usize };
     if limit > LIST_JOBS_MAX {
         faults.push(format!("limit {limit}: expected 1 to {LIST_JOBS_MAX}, or 0 for 100"));
+    }
+    if !request.pool.is_empty() && !request.served_model.is_empty() {
+        faults.push("expected either pool or served_model, got both".to_owned());
     }
     let mut phases = BTreeSet::new();
     for number in &request.phases {

@@ -183,6 +183,7 @@ pub(crate) fn queue_stats(state: &State, only: Option<&str>) -> wire::QueueStats
     let images = state.queue_counts(None);
     wire::QueueStatsReply {
         served: atelier_cluster::status::served_queues(state),
+        pools: super::pools(state, only),
         queued: images.queued as u64,
         delayed: images.delayed as u64,
         leased: images.leased as u64,

@@ -1,22 +1,75 @@
 //! Converts settings, their history and the audit log.
 
-use super::Invalid;
+use super::{Invalid, check_name};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::metadata::EPHEMERAL_LABEL;
 use atelier_state::limits::SETTINGS_CHANGES_MAX;
-use atelier_state::settings::check;
+use atelier_state::settings::{ListSetting, check, list_field};
 use atelier_state::{
-    Author, Setting, SettingChange, SettingValue, SettingsRecord, State, TrailRecord,
+    Author, Setting, SettingChange, SettingValue, SettingsRecord, State, TrailRecord, features,
 };
 use std::collections::BTreeMap;
 
+/// What a request asks of the settings.
+pub(crate) struct WantedSettings {
+    /// Of numbers and flags.
+    pub(crate) changes: Vec<SettingChange>,
+    /// The new items of each list.
+    pub(crate) lists: BTreeMap<String, Vec<String>>,
+}
+
+impl WantedSettings {
+    /// Reads a request. A list that is reset like any other setting becomes empty.
+    ///
+    /// # Errors
+    /// [`Invalid`] with the faults.
+    pub(crate) fn read(
+        changes: Vec<wire::SettingChange>,
+        lists: Vec<wire::ListSetting>,
+    ) -> Result<WantedSettings, Invalid> {
+        let is_reset =
+            |it: &wire::SettingChange| it.value.is_none() && list_field(&it.key).is_some();
+        let (resets, changes): (Vec<_>, Vec<_>) = changes.into_iter().partition(is_reset);
+        let resets = resets.into_iter().map(|change| (change.key, Vec::new()));
+        let (mut wanted, mut faults) = (BTreeMap::new(), Vec::new());
+        for (key, items) in lists.into_iter().map(|list| (list.key, list.items)).chain(resets) {
+            items.iter().for_each(|item| check_name("an item of a list", item, &mut faults));
+            if wanted.contains_key(&key) {
+                faults.push(format!("{key}: expected one change of a setting, got two"));
+            }
+            wanted.insert(key, items);
+        }
+        if !faults.is_empty() {
+            return Err(Invalid::of(faults));
+        }
+        let has_only_lists = changes.is_empty() && !wanted.is_empty();
+        let changes = if has_only_lists { Vec::new() } else { setting_changes(changes)? };
+        Ok(WantedSettings { changes, lists: wanted })
+    }
+
+    /// Returns the changes that lead there from a state; none if only lists are wanted and it has them.
+    ///
+    /// # Errors
+    /// [`Invalid`] for a key that is no list, a bad item, or too many changes.
+    pub(crate) fn changes_from(&self, state: &State) -> Result<Vec<SettingChange>, Invalid> {
+        let mut changes = self.changes.clone();
+        for (key, items) in &self.lists {
+            let items = Vec::from_iter(items.iter().map(String::as_str));
+            let of_list = state.settings().list_changes(key, &items);
+            changes.extend(of_list.map_err(|fault| Invalid::of(vec![fault]))?);
+            if changes.len() > SETTINGS_CHANGES_MAX {
+                return Err(Invalid::of(vec![format!(
+                    "expected at most {SETTINGS_CHANGES_MAX} changes, of which each added or \
+                     removed item is one; split the request"
+                )]));
+            }
+        }
+        Ok(changes)
+    }
+}
+
 /// Reads changes of settings and checks each against the table.
-///
-/// # Errors
-/// [`Invalid`] with every fault.
-pub(crate) fn setting_changes(
-    changes: Vec<wire::SettingChange>,
-) -> Result<Vec<SettingChange>, Invalid> {
+fn setting_changes(changes: Vec<wire::SettingChange>) -> Result<Vec<SettingChange>, Invalid> {
     let got = changes.len();
     if !(1..=SETTINGS_CHANGES_MAX).contains(&got) {
         let expected = format!("expected 1 to {SETTINGS_CHANGES_MAX} changes, got {got}");
@@ -73,10 +126,17 @@ fn change(change: &SettingChange) -> wire::SettingChange {
 
 pub(crate) fn settings(state: &State) -> wire::SettingsReply {
     let settings = state.settings();
+    let lists = if state.features() >= features::POOLS { settings.lists() } else { Vec::new() };
     wire::SettingsReply {
         version: settings.version(),
         settings: settings.iter().map(setting).collect(),
+        lists: lists.into_iter().map(list).collect(),
     }
+}
+
+fn list(list: ListSetting) -> wire::ListSetting {
+    let ListSetting { key, items, field, version, .. } = list;
+    wire::ListSetting { key, items, about: field.about.to_owned(), version }
 }
 
 fn setting(setting: Setting) -> wire::Setting {

@@ -204,6 +204,7 @@ fn jobs_are_listed_newest_first_within_the_limit() {
         limit: 2,
         after: String::new(),
         served_model: String::new(),
+        pool: String::new(),
     };
     let listed =
         list_jobs(&state, &Identity::Node, &request, &JobFilter::default()).expect("valid");
@@ -216,6 +217,7 @@ fn jobs_are_listed_newest_first_within_the_limit() {
         limit: 0,
         after: String::new(),
         served_model: String::new(),
+        pool: String::new(),
     };
     assert_eq!(
         list_jobs(&state, &Identity::Node, &none, &JobFilter::default()).expect("valid").total,
@@ -226,6 +228,7 @@ fn jobs_are_listed_newest_first_within_the_limit() {
         limit: 1001,
         after: "x".to_owned(),
         served_model: String::new(),
+        pool: String::new(),
     };
     assert_eq!(
         list_jobs(&state, &Identity::Node, &wrong, &JobFilter::default())
@@ -244,7 +247,7 @@ fn walked(state: &State, phases: &[wire::Phase], limit: u32) -> (Vec<String>, us
     let (mut told, mut pages, mut after) = (Vec::new(), 0, String::new());
     loop {
         let phases = phases.iter().map(|phase| i32::from(*phase)).collect();
-        let request = wire::ListJobsRequest { phases, limit, after, served_model: String::new() };
+        let request = wire::ListJobsRequest { phases, limit, after, ..Default::default() };
         let page =
             list_jobs(state, &Identity::Node, &request, &JobFilter::default()).expect("valid");
         assert!(page.jobs.len() <= limit as usize);
@@ -294,6 +297,7 @@ fn a_list_goes_on_page_by_page_until_every_job_is_told_once() {
             limit: 1,
             after: after.to_owned(),
             served_model: String::new(),
+            pool: String::new(),
         };
         assert!(
             list_jobs(&state, &Identity::Node, &request, &JobFilter::default()).is_err(),

@@ -5,7 +5,7 @@ use crate::error::not_fetched;
 use crate::jobs::submit::level_needed;
 use crate::messages::{errors, warnings};
 use crate::{Gateway, RequestContext, convert, warning};
-use atelier_artifacts::FetchError;
+use atelier_artifacts::{ARTIFACT_BYTES_MAX, FetchError};
 use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE, STRENGTH_MIN};
 use atelier_imaging::{self as imaging, Crop};
 use atelier_proto::client::v1 as wire;
@@ -116,7 +116,11 @@ fn fitted_control(mut image: Bytes, is_map: bool, asked: Size) -> Result<Fitted,
     Ok(fitted)
 }
 
-fn fitted(image: Bytes, mask: Option<Bytes>, asked: Size) -> Result<Fitted, Unreadable> {
+fn fitted(mut image: Bytes, mask: Option<Bytes>, asked: Size) -> Result<Fitted, Unreadable> {
+    // A workflow's inputs and a worker's results are stored as they came.
+    if !imaging::is_plain(&image) {
+        image = imaging::normalize(&image, ARTIFACT_BYTES_MAX, None)?;
+    }
     let header = imaging::header(&image)?;
     let (own, size) = (header.size, output_size(asked, header.size));
     let mut fitted = Fitted { size, image, mask, warnings: Vec::new() };
@@ -134,10 +138,12 @@ fn fitted(image: Bytes, mask: Option<Bytes>, asked: Size) -> Result<Fitted, Unre
         let message = warnings::image_cropped(text(own), text(size), percent);
         fitted.warnings.push(warning("image", message));
     }
+    // Also if it fits, so that no engine is the first to decode it.
+    let opaque = super::read(&fitted.image)?;
     if own != size || !header.is_rgb {
-        let opaque = super::read(&fitted.image)?;
         fitted.image = imaging::to_png(&imaging::cover(&opaque, size));
     }
+    drop(opaque);
     let Some(mask) = &fitted.mask else { return Ok(fitted) };
     let mask = imaging::mask(&imaging::decode(mask)?);
     if shape_difference(own, mask.dimensions()) > f64::from(SIDE_MULTIPLE / 2) {
@@ -199,6 +205,26 @@ mod tests {
         };
         assert_eq!([fit(255, true), fit(0, true)], [(0, 255, 0), (0, 0, 1)]);
         assert_eq!(fit(0, false), (255, 0, 0));
+    }
+
+    #[test]
+    fn only_a_plain_and_intact_png_reaches_an_engine_unchanged() {
+        let image = image::RgbImage::from_fn(64, 64, |x, y| image::Rgb([x as u8, y as u8, 0]));
+        let png = imaging::to_png(&image);
+        let fit = |file: &Bytes| fitted(file.clone(), None, (64, 64)).map(|it| it.image);
+        let upload = imaging::normalize(&png, usize::MAX, Some("ada")).expect("an image");
+        assert_eq!([fit(&png), fit(&upload)], [Ok(png.clone()), Ok(upload)]);
+
+        let with_text = atelier_prompt::embed::in_png(&png, "a graph");
+        let with_tail = Bytes::from([&png[..], b"more"].concat());
+        let normalized = imaging::normalize(&png, usize::MAX, None).expect("an image");
+        for file in [with_text, with_tail, imaging::to_webp(&image, None)] {
+            assert_eq!(fit(&file), Ok(normalized.clone()));
+        }
+
+        let mut damaged = png.to_vec();
+        damaged[50..90].fill(0xff);
+        assert!(fit(&damaged.into()).is_err());
     }
 
     #[test]

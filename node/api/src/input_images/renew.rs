@@ -39,12 +39,24 @@ impl SentUploads {
         is_due
     }
 
+    /// Whether an upload's other holders have received it from this node a short time ago.
+    pub(crate) fn is_recent(&self, digest: Digest, now: Duration) -> bool {
+        self.lock().get(&digest).is_some_and(|at| now.saturating_sub(*at) < RESEND_INTERVAL)
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Digest, Duration>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Gateway {
+    /// Notes that an upload's holders have just received it, so its first jobs need not send it again.
+    pub(crate) fn note_sent(&self, upload: &wire::Artifact) {
+        if let Ok(digest) = upload.digest.parse() {
+            self.sent_uploads.take_if_due(digest, self.parts.clock.now());
+        }
+    }
+
     /// Renews those of a request's `inputs` that fitting has replaced in `fitted`.
     pub(crate) async fn renew_uploads(
         &self,

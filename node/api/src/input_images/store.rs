@@ -22,8 +22,15 @@ pub(crate) struct Uploader {
     pub(crate) accepted: Vec<Digest>,
 }
 
+impl Uploader {
+    /// Returns the uploader of a request that repeats no job.
+    pub(crate) fn of(tenant: &str) -> Uploader {
+        Uploader { tenant: tenant.to_owned(), accepted: Vec::new() }
+    }
+}
+
 impl Gateway {
-    pub(super) async fn keep(
+    pub(crate) async fn keep(
         &self,
         uploader: &Uploader,
         png: Bytes,

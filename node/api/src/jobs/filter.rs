@@ -1,6 +1,7 @@
 //! Narrows a list of jobs.
 
-use atelier_engine::text_to_image::JobSpec;
+use crate::convert;
+use atelier_engine::pool::workflow_of;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{Job, NodeId};
 
@@ -14,7 +15,8 @@ pub struct JobFilter {
 }
 
 impl JobFilter {
-    /// Selects jobs by tenant, by the node that last ran them, and by a part of the prompt in any case.
+    /// Selects jobs by tenant, by the node that last ran them, and by a part of the prompt, or of a
+    /// workflow's summary, in any case.
     #[must_use]
     pub fn new(tenant: Option<&str>, node: Option<u64>, search: Option<&str>) -> JobFilter {
         let (tenant, search) = (tenant.map(str::to_owned), search.map(str::to_lowercase));
@@ -31,9 +33,9 @@ impl JobFilter {
     }
 
     pub(crate) fn matches(&self, job: &Job) -> bool {
-        let has_text = |text: &str| {
-            let parameters = JobSpec::decode(&job.submit.kind, &job.submit.parameters);
-            parameters.is_ok_and(|it| contains(&it.prompt, text))
+        let has_text = |text: &str| match workflow_of(&job.submit.kind, &job.submit.parameters) {
+            Some(workflow) => contains(&workflow.summary, text),
+            None => convert::parameters(job).is_some_and(|it| contains(&it.prompt, text)),
         };
         self.tenant.as_deref().is_none_or(|tenant| *job.submit.tenant == *tenant)
             && self.node.is_none_or(|node| job.last_node == Some(node))
@@ -44,7 +46,7 @@ impl JobFilter {
     pub(crate) fn matches_prompt_of(&self, job: &wire::Job) -> bool {
         self.search.as_deref().is_none_or(|text| match &job.parameters {
             Some(wire::job::Parameters::TextToImage(image)) => contains(&image.prompt, text),
-            None => false,
+            None => job.workflow.as_ref().is_some_and(|it| contains(&it.summary, text)),
         })
     }
 }

@@ -142,7 +142,7 @@ impl<'a> Allowance<'a> {
 }
 
 fn images_of(submit: &Submit) -> u64 {
-    if submit.queue.is_none() { submit.cost.into() } else { 0 }
+    if submit.is_transient() { 0 } else { submit.cost.into() }
 }
 
 fn name_of(submit: &Submit) -> Option<(Arc<str>, Arc<str>)> {

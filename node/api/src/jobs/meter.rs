@@ -147,7 +147,7 @@ impl Delivery {
     async fn needs_charge(&mut self) -> bool {
         let (id, token) = (self.job, self.token);
         let phase = |view: &View| {
-            let request = view.state.job(id).filter(|job| job.submit.queue.is_some());
+            let request = view.state.job(id).filter(|job| job.submit.is_transient());
             request.map(|job| job.phase.clone())
         };
         let has_ended =

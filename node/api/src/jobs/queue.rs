@@ -175,7 +175,7 @@ impl Gateway {
             }
             let job = visible_job(&view.state, &context.principal.identity, failed)
                 .ok_or_else(|| not_found(failed))?;
-            if job.submit.queue.is_some() {
+            if job.submit.is_transient() {
                 return Err(errors::served_not_retried(failed).status(Code::FailedPrecondition));
             }
             // Told without a proposal: whoever retries all that failed names most of them again.

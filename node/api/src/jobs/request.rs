@@ -84,11 +84,7 @@ impl GenerateRequest {
 
     /// Reports fields that the interface received and has no use for.
     pub fn report_unknown(&mut self, fields: &[String]) {
-        let (first, rest) = fields.split_at(fields.len().min(UNKNOWN_FIELDS_MAX));
-        let each = first.iter().map(|field| warning(field, warnings::field_unknown(field)));
-        let rest =
-            (!rest.is_empty()).then(|| warning("", warnings::field_unknown(rest.join(", "))));
-        self.job.warnings.extend(each.chain(rest));
+        self.job.warnings.extend(unknown_field_warnings(fields));
     }
 
     /// Whether it names a model version, a LoRA or a ControlNet, or may do so in a prompt's tag.
@@ -126,6 +122,13 @@ impl GenerateRequest {
             || self.image.control.is_some())
             && (*steps == 0 || !has_input(&self.image) && (*width == 0 || *height == 0))
     }
+}
+
+/// Warns of the first fields one by one, and of the others together.
+pub(crate) fn unknown_field_warnings(fields: &[String]) -> impl Iterator<Item = wire::Warning> {
+    let (first, rest) = fields.split_at(fields.len().min(UNKNOWN_FIELDS_MAX));
+    let each = first.iter().map(|field| warning(field, warnings::field_unknown(field)));
+    each.chain((!rest.is_empty()).then(|| warning("", warnings::field_unknown(rest.join(", ")))))
 }
 
 /// Whether a request has an input image or a control image.

@@ -145,7 +145,7 @@ impl Gateway {
     /// Whether a member can still generate an image that only it would have.
     fn must_drain(&self, node: NodeId) -> bool {
         let state = self.view().state;
-        let generates = |it: &Node| it.is_open() && it.slots > 0 && it.serves.is_none();
+        let generates = |it: &Node| it.is_open() && it.slots > 0 && stores_results(&state, it);
         state.features() >= features::SETTINGS
             && state.node(node).is_some_and(generates)
             && self.parts.artifacts.keeps_single_copies()
@@ -153,7 +153,7 @@ impl Gateway {
 
     fn has_jobs_to_finish(&self, node: NodeId) -> bool {
         let state = self.view().state;
-        state.node(node).is_some_and(|it| it.draining && it.serves.is_none())
+        state.node(node).is_some_and(|it| it.draining && stores_results(&state, it))
             && state.leases_of(node).next().is_some()
             && self.parts.artifacts.keeps_single_copies()
     }
@@ -225,6 +225,11 @@ fn refusal(leaves: NodeId, count: u64, owners: &[Owner], cause: Option<&str>) ->
     let mut status = crate::error::status(Code::FailedPrecondition, text, None, None);
     status.metadata_mut().insert(DATA_AT_RISK, MetadataValue::from_static("1"));
     status
+}
+
+/// Whether a node's jobs leave artifacts, as those of a served model do not.
+fn stores_results(state: &atelier_state::State, node: &Node) -> bool {
+    node.serves.is_none() || state.pool_of(node).is_some()
 }
 
 #[cfg(test)]

@@ -22,6 +22,13 @@ crate::message_catalog! {
         "strength {strength} is less than one of {steps} steps, and one whole step runs, so the \
          image changes more than requested; this strength needs {needed} steps";
 
+    // Warnings about workflows.
+    pub(crate) workflow_credential_removed(field) =
+        "{field} was removed from extra_data, so that it reaches no backup; nodes that need it \
+         will fail";
+    pub(crate) workflow_option_ignored(field) =
+        "{field} was ignored: a workflow takes its models, prompts and seeds from its graph";
+
     // Warnings about prompts and options.
     pub(crate) field_unknown(field) = "{field} was ignored: it is not supported, or another field overrides it";
     pub(crate) guidance_on_distilled_model() =

@@ -42,7 +42,8 @@ impl World {
         let changes = vec![wire::SettingChange { key, value: Some(wire::SettingValue { value }) }];
         let author = wire::Author { who: "ada".to_owned(), ..Default::default() };
         let author = Some(author);
-        let request = wire::SetSettingsRequest { expected_version, changes, author };
+        let request =
+            wire::SetSettingsRequest { expected_version, changes, author, lists: Vec::new() };
         let reply = self.gateway.set_settings(Request::new(request)).await?;
         Ok(reply.into_inner().version)
     }

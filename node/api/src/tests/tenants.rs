@@ -57,6 +57,7 @@ async fn lists_are_filtered_before_paging() {
             limit: 1,
             after: String::new(),
             served_model: String::new(),
+            pool: String::new(),
         };
         let viewed = world.gateway.read_jobs(&keyed(Role::View, ""), request.clone()).await;
         assert_eq!(viewed.expect("listed").into_inner(), wire::ListJobsReply::default());

@@ -1,4 +1,4 @@
-//! Uploads and downloads of images.
+//! Uploads of images, and downloads of images and other files.
 
 use super::responses::jobs::Upload;
 use super::responses::schema_of;
@@ -12,11 +12,16 @@ use crate::request::{HttpRequest, PICTURE_BODY_BYTES_MAX, digits};
 use crate::routes::{BYTES, Route, get, post};
 use crate::schema::{binary, choice, range};
 use crate::{HttpState, Open, job, messages, reply};
-use atelier_prompt::embed;
+use atelier_api::messages::file_not_convertible;
+use atelier_proto::client::v1 as wire;
+use atelier_workflow::media;
 use axum::Extension;
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use bytes::Bytes;
+
+/// The media types that can be decoded.
+const CONVERTIBLE: [&str; 3] = ["image/png", "image/jpeg", "image/webp"];
 
 pub(super) fn routes() -> Vec<Route> {
     let download = |route: Route| {
@@ -26,15 +31,15 @@ pub(super) fn routes() -> Vec<Route> {
             .query("quality", range(1, 100).about("The quality of a JPEG"))
             .query("thumbnail", range(16, 1024).about(thumbnail))
             .response("304", "The client has the image that If-None-Match names", None);
-        let media_types = [BYTES, "image/png", "image/jpeg", "image/webp"];
+        let media_types = [BYTES, "image/png", "image/jpeg", "image/webp", "*/*"];
         media_types.into_iter().fold(route, |route, it| route.returns_as(it, binary))
     };
     vec![
         download(get("/api/v1/jobs/{id}/images/{index}", image))
-            .named("downloadImage", "Downloads an image with its parameters embedded")
+            .named("downloadImage", "Downloads an image with its parameters, or a workflow's file")
             .allows_stale(),
         download(get("/api/v1/artifacts/{digest}", bytes))
-            .named("downloadArtifact", "Downloads an image without parameters; supports Range"),
+            .named("downloadArtifact", "Downloads a file as it is stored; supports Range"),
         post("/api/v1/artifacts", put)
             .named("uploadImage", "Uploads an input image: raw PNG, JPEG or WebP")
             .body_as(BYTES, binary)
@@ -61,18 +66,42 @@ async fn bytes(
     query: Query,
     call: HttpRequest,
 ) -> Answer {
-    let format = format(&query);
     http.take_room(&open, http.gateway.artifact_bytes(&digest).await).await?;
-    if let Some(side) = thumbnail_side(&query)? {
-        return thumbnail(&http, &call, &digest, side).await;
-    }
-    let bytes = http.picture(&call, &digest).await?;
-    let Some(format) = format.filter(|format| *format != Format::Png) else {
-        let media_type = media_type(&http, &digest, &bytes);
-        return Ok(artifact::serve(Entity { bytes, media_type, tag: digest }, &call.headers));
+    serve_file(&http, &call, &query, &digest).await
+}
+
+/// Serves a file as it is stored, or the conversion of an image that the query asks for.
+async fn serve_file(http: &HttpState, call: &HttpRequest, query: &Query, digest: &str) -> Answer {
+    let side = thumbnail_side(query)?;
+    // Reading it checks that the caller may see it.
+    let bytes = http.picture(call, digest).await?;
+    let media_type = media_type(http, digest, &bytes);
+    let is_as_stored = |format: &Format| match format {
+        Format::Jpeg(_) if query.get("quality").is_some() => false,
+        _ => format.media_type() == media_type,
     };
-    let tag = format!("{digest}-{}", format.label());
-    serve_converted(&call, tag, format.media_type(), format.of(&http, bytes, None)).await
+    let format = format(query).filter(|format| !is_as_stored(format));
+    if (side.is_some() || format.is_some()) && !CONVERTIBLE.contains(&media_type.as_str()) {
+        let text = file_not_convertible(media_type);
+        return Err(Problem::new(StatusCode::BAD_REQUEST, "invalid_argument", text));
+    }
+    if let Some(side) = side {
+        let convert = async { Ok(http.gateway.thumbnail(bytes, side).await?) };
+        let tag = format!("{digest}-thumbnail-{side}");
+        return serve_converted(call, tag, "image/jpeg", convert).await;
+    }
+    let Some(format) = format else {
+        let entity = Entity { bytes, media_type, tag: digest.to_owned() };
+        return Ok(artifact::serve(entity, &call.headers));
+    };
+    let convert = async {
+        match format {
+            Format::Png => Ok(http.gateway.as_png(bytes).await?),
+            _ => format.of(http, bytes, None).await,
+        }
+    };
+    serve_converted(call, format!("{digest}-{}", format.label()), format.media_type(), convert)
+        .await
 }
 
 /// Serves a conversion of an image, which does not run for a client that has its result.
@@ -103,12 +132,7 @@ async fn image(
     call: HttpRequest,
 ) -> Answer {
     let format = format(&query).unwrap_or(Format::Png);
-    // A finished job's images never change, so reading them needs no leader.
-    let context = call.read_context(&query);
-    let found = match http.gateway.read_job_locally(&context, &job_id).await {
-        Ok(job) if job::is_terminal(job.phase()) => job,
-        _ => http.gateway.read_job(&context, &job_id).await?,
-    };
+    let found = job_with_files(&http, &call, &query, &job_id).await?;
     let at: Option<u32> = index.parse().ok();
     let Some((at, named)) = at.and_then(|at| Some((at, found.artifacts.get(at as usize)?))) else {
         let (id, count) = (&found.job_id, found.artifacts.len());
@@ -117,8 +141,10 @@ async fn image(
         return Err(Problem::not_found(text));
     };
     http.take_room(&open, named.bytes).await?;
-    if let Some(side) = thumbnail_side(&query)? {
-        return thumbnail(&http, &call, &named.digest, side).await;
+    // A workflow's files have ComfyUI's own metadata, and only a PNG takes the text.
+    let is_plain_image = found.workflow.is_none() && named.media_type == "image/png";
+    if !is_plain_image || thumbnail_side(&query)?.is_some() {
+        return serve_file(&http, &call, &query, &named.digest).await;
     }
     let bytes = http.picture(&call, &named.digest).await?;
     let text = http.gateway.image_parameters(&found, at, &bytes);
@@ -130,14 +156,26 @@ async fn image(
     Ok(response)
 }
 
-/// What the job that has it calls an artifact. One that no job has as its result is a picture to begin from.
+/// Reads a job for its files. Those of a finished job never change, so that needs no leader.
+pub(super) async fn job_with_files(
+    http: &HttpState,
+    call: &HttpRequest,
+    query: &Query,
+    job_id: &str,
+) -> Result<wire::Job, Problem> {
+    let context = call.read_context(query);
+    match http.gateway.read_job_locally(&context, job_id).await {
+        Ok(job) if job::is_terminal(job.phase()) => Ok(job),
+        _ => Ok(http.gateway.read_job(&context, job_id).await?),
+    }
+}
+
+/// Returns the type that a job gives a file, or else that of its bytes. Neither is one that a
+/// browser would run.
 fn media_type(http: &HttpState, digest: &str, bytes: &[u8]) -> String {
-    let known = http.gateway.media_type(digest);
-    let unnamed = match embed::size_of(bytes) {
-        Some(_) => "image/png",
-        None => "application/octet-stream",
-    };
-    known.unwrap_or_else(|| unnamed.to_owned())
+    let is_listed = |it: &String| media::extension(it) != media::extension(media::UNKNOWN);
+    let named = http.gateway.media_type(digest).filter(is_listed);
+    named.unwrap_or_else(|| media::media_type(bytes).to_owned())
 }
 
 /// Returns the longer side of the thumbnail that a query asks for.
@@ -147,11 +185,4 @@ fn thumbnail_side(query: &Query) -> Result<Option<u32>, Problem> {
         return Err(invalid("thumbnail", "it is always a JPEG; leave out format and quality"));
     }
     Ok(side)
-}
-
-async fn thumbnail(http: &HttpState, call: &HttpRequest, digest: &str, side: u32) -> Answer {
-    // Reading it checks that the caller may see it.
-    let bytes = http.picture(call, digest).await?;
-    let convert = async { Ok(http.gateway.thumbnail(bytes, side).await?) };
-    serve_converted(call, format!("{digest}-thumbnail-{side}"), "image/jpeg", convert).await
 }

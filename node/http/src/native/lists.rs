@@ -28,7 +28,11 @@ pub(super) fn routes() -> Vec<Route> {
         route
             .query("after", string().about("The next cursor of the previous page"))
             .query("tenant", string().about("Only this tenant's jobs"))
-            .query("search", string().about("Only jobs whose prompt has this text, in any case"))
+            .query("pool", string().about("Only this pool's jobs"))
+            .query(
+                "search",
+                string().about("Only jobs whose prompt or summary has this text, in any case"),
+            )
             .allows_stale()
     };
     let phases = choice(&["queued", "running", "leased", "succeeded", "failed", "cancelled"]);
@@ -59,7 +63,8 @@ async fn jobs(State(http): State<HttpState>, call: HttpRequest, query: Query) ->
     let (limit, node) = (query.number("limit").unwrap_or(0), query.number("node"));
     let after = query.get("after").unwrap_or_default().to_owned();
     let served_model = query.get("served_model").unwrap_or_default().to_owned();
-    let request = wire::ListJobsRequest { phases, limit, after, served_model };
+    let pool = query.get("pool").unwrap_or_default().to_owned();
+    let request = wire::ListJobsRequest { phases, limit, after, served_model, pool };
     let filter = JobFilter::new(filled(query.get("tenant")), node, filled(query.get("search")));
     let listed = http.gateway.search_jobs(&call.read_context(&query), request, filter).await?;
     Ok(ok(&Jobs::new(&listed.into_inner(), &http.links(&call.identity))))
@@ -72,6 +77,9 @@ async fn kept(State(http): State<HttpState>, call: HttpRequest, query: Query) ->
     let mut page = http.gateway.search_kept_jobs(&context, limit, after, purged, search).await?;
     if let Some(tenant) = filled(query.get("tenant")) {
         page.jobs.retain(|job| job.tenant == tenant);
+    }
+    if let Some(pool) = filled(query.get("pool")) {
+        page.jobs.retain(|job| job.pool == pool);
     }
     Ok(ok(&KeptJobs::new(&page, &http.links(&call.identity))))
 }

@@ -2,7 +2,7 @@
 //!
 //! A type's name is its schema's name, and its doc comments are the schema's descriptions.
 
-use crate::schema::{Schema, choice, reference};
+use crate::schema::{Schema, choice, reference, string};
 use atelier_proto::client::v1 as wire;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -90,7 +90,7 @@ fn definitions(derived: Vec<(String, RefOr<utoipa::openapi::Schema>)>) -> Vec<Va
 /// Returns the schema of a type that allows more values than a response has.
 fn refined(name: &str) -> Option<Schema> {
     Some(match name {
-        "Stage" => choice(&["encode", "denoise", "decode"]),
+        "Stage" => string().about("encode, denoise or decode; of a workflow, node:ID"),
         "Role" => crate::keys::role(),
         "AnonymousAccess" => {
             choice(&["admin", "generate", "none"]).about("What callers without a key may do")

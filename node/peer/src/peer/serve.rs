@@ -31,6 +31,7 @@ use atelier_proto::client::v1::fleet_server::FleetServer;
 use atelier_proto::client::v1::inventory_server::InventoryServer;
 use atelier_proto::client::v1::jobs_server::JobsServer;
 use atelier_proto::client::v1::models_server::ModelsServer;
+use atelier_proto::client::v1::pools_server::PoolsServer;
 use atelier_proto::client::v1::regions_server::RegionsServer;
 use atelier_proto::client::v1::worker_tokens_server::WorkerTokensServer;
 use atelier_proto::peer::v1::credentials_server::CredentialsServer;
@@ -53,7 +54,7 @@ use tonic_health::server::HealthReporter;
 /// one whose client believes itself connected and waits in vain. The system's own bound holds as well.
 const UNACCEPTED_MAX: u32 = 4_096;
 /// Bytes of a client's request; larger ones are refused. A batch of the most jobs with the longest
-/// prompts fits.
+/// prompts fits, and so does the largest workflow.
 const REQUEST_BYTES_MAX: usize = 20 * 1024 * 1024;
 const _: () = assert!(
     COMMANDS_TOGETHER_MAX * (PARAMETERS_BYTES_MAX + 4 * TEXT_BYTES_MAX) <= REQUEST_BYTES_MAX
@@ -224,6 +225,7 @@ fn routes(
     let backups = BackupsServer::from_arc(gateway.clone());
     let fleet = FleetServer::from_arc(gateway.clone());
     let jobs = JobsServer::from_arc(gateway.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+    let pools = PoolsServer::from_arc(gateway.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
     let controlnets = ControlNetsServer::from_arc(gateway.clone());
     let inventory = InventoryServer::from_arc(gateway.clone());
     let tokens = WorkerTokensServer::from_arc(gateway.clone());
@@ -234,7 +236,7 @@ fn routes(
     // What is added later is not traced: peers speak with one another a thousand times a second.
     let clients = Routes::new(clients).add_service(models).add_service(regions).add_service(auth);
     let clients = clients.add_service(backups).add_service(controlnets).add_service(fleet);
-    let clients = clients.add_service(inventory).add_service(tokens);
+    let clients = clients.add_service(inventory).add_service(tokens).add_service(pools);
     let clients = clients.add_service(jobs).into_axum_router().merge(inference);
     let clients = clients.layer(from_fn(kept_while_read));
     let clients = clients.layer(from_fn_with_state(tracer, traced));

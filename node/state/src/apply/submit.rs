@@ -10,22 +10,32 @@ use crate::state::State;
 use std::sync::Arc;
 
 impl State {
-    pub(super) fn submit(&mut self, index: LogIndex, submit: &Submit) -> Result<Reply, Refusal> {
+    /// Returns what `apply` replies at `index` to a submission whose id or idempotency key is known;
+    /// `None` for a new job.
+    pub fn reply_to_repeat(
+        &self,
+        index: LogIndex,
+        submit: &Submit,
+    ) -> Option<Result<Reply, Refusal>> {
         if let Some(first) = self.job(submit.job) {
             let is_same = is_same_submit(&first.submit, submit);
-            return repeated(first.id(), first.accepted, is_same);
+            return Some(repeated(first.id(), first.accepted, is_same));
         }
-        if let Some(key) = TenantKey::of(submit) {
-            if let Some(first) = self.keys.owner(&key) {
-                let first = self.job(first).expect("a key leads to a job that exists");
-                assert_eq!(first.submit.idempotency_key, submit.idempotency_key);
-                let is_same = is_same_request(&first.submit, submit);
-                return repeated(first.id(), first.accepted, is_same);
-            }
-            if let Some(first) = self.keys.forgotten(&key) {
-                // Where it was accepted is forgotten; whoever waits for this entry sees no less.
-                return repeated(first.job, index, first.request == request_digest(submit));
-            }
+        let key = TenantKey::of(submit)?;
+        if let Some(first) = self.keys.owner(&key) {
+            let first = self.job(first).expect("a key leads to a job that exists");
+            assert_eq!(first.submit.idempotency_key, submit.idempotency_key);
+            let is_same = is_same_request(&first.submit, submit);
+            return Some(repeated(first.id(), first.accepted, is_same));
+        }
+        // Where it was accepted is forgotten; whoever waits for this entry sees no less.
+        let first = self.keys.forgotten(&key)?;
+        Some(repeated(first.job, index, first.request == request_digest(submit)))
+    }
+
+    pub(super) fn submit(&mut self, index: LogIndex, submit: &Submit) -> Result<Reply, Refusal> {
+        if let Some(reply) = self.reply_to_repeat(index, submit) {
+            return reply;
         }
         self.check_queue(submit)?;
         self.check_room(submit)?;

@@ -19,6 +19,8 @@ const summaries = new Map(
     lora_in_negative_prompt: "已忽略反向提示词中的 LoRA",
     lora_repeated: "同一 LoRA 出现了多次，其权重会相加",
     upscale_stretches: "放大改变了图片的宽高比",
+    workflow_credential_removed: "已从工作流中移除凭据",
+    workflow_option_ignored: "已忽略不适用于工作流的选项",
     warnings_omitted: "其余警告已省略",
   }),
 );

@@ -39,6 +39,17 @@ responses! {
     Config(reply: &wire::SettingsReply) {
         version: u64,
         settings: Vec<Setting> = list(&reply.settings, Setting::new),
+        /// The settings that are lists: comfy.pool, and every other one that has items
+        lists: Vec<ListSetting> = list(&reply.lists, ListSetting::new),
+    };
+
+    ListSetting(setting: &wire::ListSetting) {
+        key: String,
+        /// Ascending; empty: the default
+        items: Vec<String>,
+        about: String,
+        /// The version that last added an item; 0: it is empty
+        version: u64,
     };
 
     Setting(setting: &wire::Setting) {
@@ -147,6 +158,9 @@ responses! {
         created_ms: u64,
         /// 0: never
         expires_ms: u64,
+    } optional {
+        /// The only pool that a worker key may serve
+        pool: String = non_empty(&key.pool),
     };
 
     /// A Key with its secret
@@ -162,5 +176,7 @@ responses! {
     } optional {
         /// For the role worker: the token that starts a worker. It contains the key
         token: String = token,
+        /// The only pool that a worker key may serve
+        pool: String = non_empty(&key.pool),
     };
 }

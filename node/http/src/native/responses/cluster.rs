@@ -123,9 +123,11 @@ responses! {
         memory_total_bytes: u64,
         /// GPU temperature
         celsius: Option<i32>,
-        /// The model of its upstream; its slots are then for that model only
+        /// The model or the pool of its upstream; its slots are then only for that
         serves: Option<String> = non_empty(&member.serves),
     } optional {
+        /// comfyui or openai-images; present only if serves is a pool
+        protocol: String = non_empty(&member.protocol),
         /// Only of an ephemeral worker
         worker: WorkerReport = member.worker.as_ref().map(WorkerReport::new),
     };
@@ -164,6 +166,8 @@ responses! {
         tenant_jobs_max: u64,
         /// The queue of each served model; the other counts are of image jobs
         served: Vec<ServedQueue> = list(&stats.served, ServedQueue::new),
+        /// The queue of each pool; their finished jobs are counted with the image jobs
+        pools: Vec<Pool> = list(&stats.pools, Pool::new),
         priorities: Vec<PriorityStats> = list(&stats.priorities, PriorityStats::new),
         tenants: Vec<TenantStats> = list(&stats.tenants, TenantStats::new),
     };
@@ -178,6 +182,32 @@ responses! {
         jobs_max: u64,
         slots: u32,
         nodes: Vec<u64>,
+    };
+
+    Pools(reply: &wire::ListPoolsReply) {
+        /// By name
+        pools: Vec<Pool> = list(&reply.pools, Pool::new),
+    };
+
+    /// A named queue whose jobs run on other image servers. A generate key sees only its tenant's share
+    Pool(pool: &wire::Pool) {
+        name: String,
+        /// comfyui or openai-images
+        protocol: String,
+        /// The tenants that may use it, or *
+        tenants: Vec<String>,
+        queued: u64,
+        /// Queued jobs that are in retry backoff
+        delayed: u64,
+        /// Running jobs
+        leased: u64,
+        /// When the oldest queued job was submitted; 0: none waits
+        oldest_ms: u64,
+        jobs_max: u64,
+        /// Including those that are not ready
+        workers: u32,
+        /// Of the ready workers
+        slots: u32,
     };
 
     PriorityStats(stats: &wire::PriorityStats) { priority: u32, queued: u64, oldest_ms: Moment, };

@@ -62,8 +62,9 @@ responses! {
         retry_of: String,
         /// The latest error, or why the job was cancelled; empty: none
         error: String,
+        /// A workflow's files may be of any media type
         images: Vec<Image> = (job.artifacts.iter().zip(0..))
-            .map(|(artifact, index)| Image::new(artifact, &job.job_id, params.seed, index, links))
+            .map(|(artifact, index)| Image::new(artifact, job, params.seed, index, links))
             .collect(),
         failed_attempts: Vec<FailedAttempt> = list(&job.failed_attempts, FailedAttempt::new),
         /// The engine's are added when the job succeeds
@@ -79,6 +80,10 @@ responses! {
         served_model: String = non_empty(&job.served_model),
         /// The endpoint of that request
         path: String = (!job.served_model.is_empty()).then(|| job.path.clone()),
+        /// The pool that runs it
+        pool: String = non_empty(&job.pool),
+        /// Present only for a workflow, whose prompt is empty and whose size, steps and seed are 0
+        workflow: Workflow = job.workflow.as_ref().map(|it| Workflow::new(it, &job.job_id, links)),
         /// What to submit to get the same prompt again; present only if it differs from prompt
         prompt_escaped: String = escaped(&params.prompt),
         guidance: f64 = params.guidance.as_ref().map(|it| as_written(it.scale)),
@@ -101,14 +106,36 @@ responses! {
         controlnet_digests: BTreeMap<String, String> = controlnet_digests(params),
     };
 
-    Image(artifact: &wire::Artifact, job_id: &str, first_seed: u64, index: u64, links: &Links) {
+    Workflow(workflow: &wire::Workflow, job_id: &str, links: &Links) {
+        nodes: u32,
+        /// The start of its longest prompt
+        summary: String,
+        /// The names of its input files
+        inputs: Vec<String>,
+        /// Of ComfyUI's WebSocket; empty: none
+        client_id: String,
+        /// The stored request; signed for one hour if the request has an API key
+        request_url: String = links.public(&format!("/api/v1/jobs/{job_id}/workflow")),
+        /// The description of its outputs, signed likewise; null until it has succeeded
+        manifest_url: Option<String> = (!workflow.manifest.is_empty())
+            .then(|| links.public(&format!("/api/v1/jobs/{job_id}/outputs"))),
+    };
+
+    Input(input: &wire::Input) {
+        /// A string input of a node that equals it becomes this file
+        name: String,
+        bytes: u64,
+    };
+
+    Image(artifact: &wire::Artifact, job: &wire::Job, first_seed: u64, index: u64, links: &Links) {
         /// BLAKE3 of the image without embedded parameters
         digest: String,
         bytes: u64,
         media_type: String,
-        seed: u64 = first_seed.saturating_add(index),
+        /// 0 for a workflow's file
+        seed: u64 = if job.workflow.is_some() { 0 } else { first_seed.saturating_add(index) },
         /// The image with embedded parameters; valid on any node, and signed for one hour if the request has an API key
-        url: String = links.public(&format!("/api/v1/jobs/{job_id}/images/{index}")),
+        url: String = links.public(&format!("/api/v1/jobs/{}/images/{index}", job.job_id)),
         /// The image without parameters; valid on any node, and signed for one hour if the request has an API key
         artifact_url: String = links.public(&format!("/api/v1/artifacts/{}", artifact.digest)),
     };
@@ -164,14 +191,13 @@ responses! {
     };
 
     /// The data of one event of a job
-    JobEvent(job: &wire::Job, progress: Option<&wire::Progress>, png: &[u8], links: &Links) {
+    JobEvent(job: &wire::Job, progress: Option<&wire::Progress>, image: &[u8], links: &Links) {
         // Without `events_url`, with which a signed URL could renew itself forever.
         job: Job = Job::new(job, &picture_of(job), links),
         progress: Option<Progress> = progress.map(Progress::new),
     } optional {
-        /// A preview image as a data: URL
-        preview: String =
-            (!png.is_empty()).then(|| format!("data:image/png;base64,{}", STANDARD.encode(png))),
+        /// A preview image as a data: URL; PNG, or of a workflow also JPEG
+        preview: String = (!image.is_empty()).then(|| data_url(image)),
     };
 
     Progress(progress: &wire::Progress) {
@@ -180,7 +206,7 @@ responses! {
         stage: Stage = Stage(progress.stage.clone()),
         /// Counted from 0
         image: u32,
-        /// Counted from 1
+        /// Counted from 1; 0 of 0 when a workflow's node begins
         step: u32,
         steps: u32,
     };
@@ -247,6 +273,13 @@ impl Job {
         linked.fields.events_url = Some(links.public(&path));
         linked
     }
+}
+
+/// A preview comes from a worker, so it is declared as an image whatever its bytes are.
+fn data_url(preview: &[u8]) -> String {
+    let is_jpeg = atelier_workflow::media::media_type(preview) == "image/jpeg";
+    let format = if is_jpeg { "jpeg" } else { "png" };
+    format!("data:image/{format};base64,{}", STANDARD.encode(preview))
 }
 
 fn lora_digests(params: &wire::TextToImage) -> Option<BTreeMap<String, String>> {

@@ -1,4 +1,4 @@
-/** Chinese for the codes in `node/api/src/messages/errors.rs`. */
+/** Chinese for the codes in `node/api/src/messages/errors.rs` and `pools.rs`. */
 
 export const errors: Record<string, string> = {
   // Requests for images.
@@ -76,11 +76,11 @@ export const errors: Record<string, string> = {
   job_exceeds_key_limit:
     "该任务有 {images} 张图片，而此 API 密钥每天最多可请求 {limit} 张；请减少图片数，或请管理员用 `atelier key limit` 提高限额",
   upload_limit_reached:
-    "该图片存储后占 {size_mb} MB，而该租户的输入图片已占用此节点上 {limit_mb} MB 限额中的 {used_mb} MB；请等待其任务成功或未使用的上传过期（15 分钟，已删除任务的上传也是如此）。管理员可以提高 uploads.tenant_mb_max 或为节点增加空间",
+    "该输入存储后占 {size_mb} MB，而该租户的输入已占用此节点上 {limit_mb} MB 限额中的 {used_mb} MB；请等待其任务成功或未使用的上传过期（15 分钟，已删除任务的上传也是如此）。管理员可以提高 uploads.tenant_mb_max 或为节点增加空间",
   upload_exceeds_limit:
-    "该图片存储后占 {size_mb} MB，而一个租户的输入图片在此节点上最多可占 {limit_mb} MB；请发送较小的图片。限额为 uploads.tenant_mb_max，且不超过 jobs.image_store_mb_max 或磁盘的四分之一",
+    "该输入存储后占 {size_mb} MB，而一个租户的输入在此节点上最多可占 {limit_mb} MB；请发送较小的文件。限额为 uploads.tenant_mb_max，且不超过 jobs.image_store_mb_max 或磁盘的四分之一",
   upload_no_space:
-    "此节点的可用空间不足以存放 {size_mb} MB 的输入图片；请稍后重试、改用其他节点，或请管理员提高 jobs.image_store_mb_max 或释放磁盘空间",
+    "此节点的可用空间不足以存放 {size_mb} MB 的输入；请稍后重试、改用其他节点，或请管理员提高 jobs.image_store_mb_max 或释放磁盘空间",
   too_many_proposals: "等待写入 Raft 日志的请求过多；请稍后重试",
   response_budget_full: "此节点正在发送 {limit_kib} KiB 的响应，达到上限；请稍后重试",
   response_too_slow: "响应已中止：服务器繁忙，而客户端读取过慢；请重试",
@@ -299,6 +299,43 @@ export const errors: Record<string, string> = {
   member_token_unchecked:
     "无法检查节点 {node} 的 cluster_token（{reason}）；请启动、升级或移除该节点",
   snapshot_failed: "快照失败（{reason}）",
+  pools_need_level: "池需要功能级别 {needed}，而集群当前的级别为 {level}",
+  pool_unknown: "没有名为“{pool}”的池；`atelier pool list` 可列出各池，`atelier pool add` 可创建",
+  pool_protocol_unknown: "protocol 应为 comfyui 或 openai-images，实际为“{protocol}”",
+  pool_protocol_differs:
+    "池“{pool}”的协议与此请求所需的不同；请使用其他名称。`atelier pool list` 会显示各池的协议",
+  pool_name_taken: "已有名为“{pool}”的托管模型；请为池另选名称",
+  pool_forbids_tenant:
+    "租户“{tenant}”不能使用池“{pool}”；请让管理员把它加入设置 pools.tenants.{pool}",
+  pool_in_use: "池“{pool}”还有工作节点或未结束的任务；请先移除工作节点并取消任务",
+  too_many_pools: "集群已有 {limit} 个池，达到上限；请用 `atelier pool remove` 移除一个",
+  pool_refused: "池拒绝了此请求（{reason}）",
+  comfy_pool_missing:
+    "集群没有 ComfyUI 池；请用 --protocol comfyui 启动工作节点，或用 `atelier pool add` 创建",
+  comfy_pool_ambiguous: "集群有多个 ComfyUI 池；请指定一个，或让管理员设置 comfy.pool",
+  key_pool_needs_worker_role:
+    "只有 worker 角色的密钥可以指定池；请改为把租户加入设置 pools.tenants.POOL",
+  workflow_invalid: "工作流无效（{reason}）",
+  workflow_in_editor_format:
+    "此工作流是编辑器格式；请在 ComfyUI 中选择 File > Export (API)，并发送导出的文件",
+  workflow_empty: "工作流没有节点；请发送 ComfyUI API 格式的节点图",
+  workflow_class_unknown:
+    "节点 {node} 的类型为 {class}，而池“{pool}”的工作节点都没有它；请安装该自定义节点，或改用其他池",
+  workflow_class_unsupported:
+    "节点 {node} 的类型为 {class}，其图片无法存储；请使用 SaveImage 或 PreviewImage",
+  workflow_input_not_found:
+    "输入 {name} 已过期，或是为其他租户上传的；请重新上传该文件，并使用返回的名称",
+  workflow_not_stored_in_time:
+    "未能在请求的时限内存储工作流及其输入，没有创建任务；请重试，输入较大时请延长超时",
+  workflow_not_found: "任务 {job} 不是工作流",
+  workflow_without_outputs: "任务 {job} 没有输出：它不是工作流，或尚未成功",
+  workflow_manifest_invalid:
+    "任务 {job} 的工作节点存储的输出描述无效；请通过原生 API 读取其文件，并检查该工作节点",
+  input_empty: "输入文件为空；请把它的字节作为请求体发送",
+  input_too_large: "输入文件超过 {limit} 字节；请发送较小的文件",
+  input_of_other_tenant: "此 PNG 被标记为其他租户的上传；请去掉元数据后重新保存",
+  file_not_convertible:
+    "此文件的类型为 {media_type}，只有 PNG、JPEG 和 WebP 图片可以转换；请去掉 format 和 thumbnail",
   archive_backlog_full:
     "已有 {limit} 个保留的任务等待归档，达到上限；请修复对象存储（见 `atelier doctor`）、调高 archive.backlog_max，或不带 keep 提交",
   setting_needs_level: "此设置需要功能级别 {needed}，而集群当前的级别为 {level}",

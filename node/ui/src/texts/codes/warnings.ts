@@ -27,5 +27,8 @@ export const warnings: Record<string, string> = {
     "未使用 steps、sampler 和 scheduler：未设置强度时只放大输入图片；请改设 upscale_steps、upscale_sampler 和 upscale_scheduler",
   upscale_stretches: "放大会把 {from} 拉伸为 {to}；使用倍数可保持宽高比",
   control_has_no_step: "ControlNet 不起作用：control_start 和 control_end 之间没有实际运行的步骤",
+  workflow_credential_removed:
+    "已从 extra_data 中移除 {field}，以免它进入备份；需要它的节点将会失败",
+  workflow_option_ignored: "已忽略 {field}：工作流的模型、提示词和种子由其节点图决定",
   lora_repeated: "LoRA {name} 出现了多次，其权重会相加",
 };

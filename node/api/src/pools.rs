@@ -1,0 +1,160 @@
+//! Lists, adds and removes pools, and decides which one a caller means.
+
+mod inputs;
+pub(crate) mod manifests;
+mod submit;
+
+use crate::error::{refused, refused_by_pool};
+use crate::jobs::submit::level_needed;
+use crate::messages::pools as text;
+use crate::{CATCH_UP_MAX, Gateway, Listed, RequestContext, beside, convert, tenant_for};
+use atelier_proto::client::v1 as wire;
+use atelier_state::pools::{PoolChange, PoolRefusal, Protocol};
+use atelier_state::{Command, State, features, validate};
+use tonic::{Code, Status};
+
+impl Gateway {
+    /// Lists the pools. A caller that is confined to a tenant gets those that admit it, with the
+    /// counts of its own jobs.
+    ///
+    /// # Errors
+    /// UNAVAILABLE without a leader, unless the context allows stale reads.
+    pub async fn read_pools(
+        &self,
+        context: &RequestContext,
+    ) -> Result<Listed<wire::ListPoolsReply>, Status> {
+        let read = async {
+            // Its rule would let a node serve it that may have missed a revocation.
+            self.authenticator().check_current().map_err(crate::denied)?;
+            let (state, identity) = (self.view().state, context.principal.identity.clone());
+            let pools = beside(move || convert::pools(&state, identity.confined_to())).await?;
+            Ok(wire::ListPoolsReply { pools })
+        };
+        self.listed(context, "ListPools", read).await
+    }
+
+    /// Creates a pool, so that jobs can wait for its first worker. Repeating the request is harmless.
+    ///
+    /// # Errors
+    /// INVALID_ARGUMENT for a bad name or protocol. FAILED_PRECONDITION if the name is taken, there
+    /// are too many pools, or the feature level is too low.
+    pub async fn create_pool(
+        &self,
+        context: &RequestContext,
+        request: wire::AddPoolRequest,
+    ) -> Result<wire::Pool, Status> {
+        let wire::AddPoolRequest { name, protocol, author } = request;
+        let create = async {
+            let unknown = || text::pool_protocol_unknown(&protocol).status(Code::InvalidArgument);
+            let protocol = Protocol::parse(&protocol).ok_or_else(unknown)?;
+            let change = PoolChange::Add(name.clone(), protocol, self.author(context, author)?);
+            self.wait_for_startup(|state| state.features() >= features::POOLS).await;
+            self.change_pools(context, change).await?;
+            let pool = convert::pool(&self.view().state, &name, None);
+            pool.ok_or_else(|| refused_by_pool(PoolRefusal::Unknown, &name, ""))
+        };
+        self.measured(context, "AddPool", create).await
+    }
+
+    /// Removes a pool, and returns what it was. Its finished jobs and its settings stay.
+    ///
+    /// # Errors
+    /// NOT_FOUND for an unknown name, and FAILED_PRECONDITION while it has workers or unfinished jobs.
+    pub async fn delete_pool(
+        &self,
+        context: &RequestContext,
+        request: wire::RemovePoolRequest,
+    ) -> Result<wire::Pool, Status> {
+        let wire::RemovePoolRequest { name, author } = request;
+        let delete = async {
+            let change = PoolChange::Remove(name.clone(), self.author(context, author)?);
+            self.know_the_newest(context.deadline).await?;
+            let pool = convert::pool(&self.view().state, &name, None);
+            let pool = pool.ok_or_else(|| refused_by_pool(PoolRefusal::Unknown, &name, ""))?;
+            self.change_pools(context, change).await?;
+            Ok(pool)
+        };
+        self.measured(context, "RemovePool", delete).await
+    }
+
+    /// Returns the ComfyUI pool that is named, or the default one for an empty name. It asks the
+    /// leader only before it refuses.
+    ///
+    /// # Errors
+    /// NOT_FOUND without such a pool, PERMISSION_DENIED unless it admits the caller's tenant, and
+    /// FAILED_PRECONDITION if it has another protocol or there is no default.
+    pub async fn comfy_pool(
+        &self,
+        context: &RequestContext,
+        named: &str,
+    ) -> Result<String, Status> {
+        let tenant = tenant_of(context, "");
+        if let Ok(pool) = admitting_pool(&self.view().state, named, tenant) {
+            return Ok(pool);
+        }
+        context.run(self.freshen(context)).await?;
+        admitting_pool(&self.view().state, named, tenant)
+    }
+
+    async fn change_pools(
+        &self,
+        context: &RequestContext,
+        change: PoolChange,
+    ) -> Result<(), Status> {
+        let (command, what) = (Command::pools(change), "the change of the pools");
+        validate::check(&command).map_err(|refusal| refused(&refusal))?;
+        self.check_has_pools().await?;
+        let (index, _) = self.propose(command, context.deadline, what).await?;
+        self.show(index, what).await
+    }
+
+    /// Refuses what an older node could not decode.
+    pub(crate) async fn check_has_pools(&self) -> Result<(), Status> {
+        if self.view().state.features() < features::POOLS {
+            self.know_the_newest(CATCH_UP_MAX).await?;
+        }
+        level_needed(&self.view().state, features::POOLS, text::pools_need_level)
+    }
+}
+
+/// Returns the tenant of a request that names one in its message or in a header, or none.
+fn tenant_of<'a>(context: &'a RequestContext, named: &'a str) -> &'a str {
+    let named = crate::or_default(named, context.tenant.as_deref().unwrap_or_default());
+    tenant_for(&context.principal.identity, named)
+}
+
+/// Chooses a ComfyUI pool, and checks that it admits a tenant.
+fn admitting_pool(state: &State, named: &str, tenant: &str) -> Result<String, Status> {
+    level_needed(state, features::POOLS, text::pools_need_level)?;
+    let pool = if named.is_empty() { default_pool(state)? } else { named };
+    match state.check_pool(pool, Protocol::ComfyUi, tenant) {
+        Ok(()) => Ok(pool.to_owned()),
+        Err(refusal) => Err(refused_by_pool(refusal, pool, tenant)),
+    }
+}
+
+fn default_pool(state: &State) -> Result<&str, Status> {
+    if let Some(pool) = state.settings().comfy_pool() {
+        return Ok(pool);
+    }
+    let mut pools = state.pools().filter(|(_, pool)| pool.protocol == Protocol::ComfyUi);
+    match (pools.next(), pools.next()) {
+        (Some((name, _)), None) => Ok(name),
+        (Some(_), Some(_)) => Err(text::comfy_pool_ambiguous().status(Code::FailedPrecondition)),
+        (None, _) => Err(text::comfy_pool_missing().status(Code::NotFound)),
+    }
+}
+
+/// Returns the pool that a command is about, and the tenant of a job, for the text of a refusal.
+pub(crate) fn named_by(command: &Command) -> Option<(String, String)> {
+    match command {
+        Command::Submit(job) => Some((job.queue.as_deref()?.to_owned(), job.tenant.to_string())),
+        Command::ChangePools(change) => match &**change {
+            PoolChange::Add(name, ..) | PoolChange::Remove(name, _) => {
+                Some((name.clone(), String::new()))
+            }
+            _ => None,
+        },
+        _ => None,
+    }
+}
