@@ -20,7 +20,7 @@ pub const IMAGE_COPIES_MAX: usize = 100;
 /// An image from the bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchivedImage {
-    /// The PNG, verified against its digest.
+    /// The file, verified against its digest.
     pub bytes: Bytes,
     /// The id of the job that it was archived for.
     pub job: String,

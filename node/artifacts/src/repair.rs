@@ -151,8 +151,8 @@ impl Artifacts {
                     Some(first) => *first == status.node || need.owner == Owner::Upload,
                     None => status.is_leader && silent.is_empty(),
                 };
-                // The other holders of an input do not know that it is in one region.
-                let is_input = matches!(need.owner, Owner::Input(_));
+                // The other holders of an input or a catalog do not know that it is in one region.
+                let is_input = matches!(need.owner, Owner::Input(_) | Owner::Catalog(_));
                 let is_own = is_own || is_input && exposed.contains_key(&need.digest);
                 if is_own && !goal.for_care(need.care).is_met(&holders) {
                     short.push((need, holders));

@@ -255,6 +255,10 @@ impl Liveness {
         let Some(heard) = self.last_heard(node) else { return 0 };
         let ended = |(job, token): &&(JobId, FencingToken)| {
             let Some(job) = state.job(*job) else { return true };
+            // Only the worker itself declines a pool's job, and it may decline many in a row.
+            if job.submit.pool().is_some() && state.is_declined(job.id(), node) {
+                return false;
+            }
             let newest = job.last_token == Some(*token);
             let finished = matches!(job.phase, Phase::Succeeded | Phase::Failed);
             !newest || !(job.lease().is_some() || finished)

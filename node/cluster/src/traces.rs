@@ -9,6 +9,7 @@
 //! The job carries its place in the trace through the log. Attempts are named by the job and their number, so that a
 //! worker can link to the attempt of one that died. Nothing is made where nobody collects traces.
 
+use atelier_engine::pool::NODE_STAGE_PREFIX;
 use atelier_engine::port::EngineStep;
 use atelier_ports::traces::{Attribute, Context, Side, Span, Traces};
 use atelier_ports::{Clock, Entropy};
@@ -229,7 +230,13 @@ impl Attempt {
 
     fn end_stage(&mut self) {
         let Some(Stage { name, image, steps, since }) = self.stage.take() else { return };
-        let mut part = self.begun.parts.part(self.begun.context(), &name);
+        let node = name.strip_prefix(NODE_STAGE_PREFIX);
+        let mut part = self.begun.parts.part(self.begun.context(), node.map_or(&*name, |_| "node"));
+        if let Some(node) = node {
+            part.say("atelier.workflow_node", node);
+            // A workflow reports when a node begins, so this one has run until now.
+            self.last = self.begun.parts.clock.now();
+        }
         let before = since.saturating_sub(self.begun.since).as_millis();
         part.span.begun_ms = self.begun.span.begun_ms + u64::try_from(before).unwrap_or_default();
         part.since = since;

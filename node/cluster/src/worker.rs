@@ -15,10 +15,11 @@
 //! with no slots, so that it is known and heard.
 //!
 //! On shutdown it takes its slots out of the roster, and hands its jobs over with their checkpoints.
-//! Requests for a served model have none, so they first get a grace period to finish.
+//! The jobs of served models and pools have none, so they first get a grace period to finish.
 //! The proposer must outlive it.
 
 mod attempt;
+mod catalog;
 mod checkpointer;
 mod health;
 mod heartbeat;
@@ -28,6 +29,7 @@ mod member;
 mod meter;
 mod reconcile;
 mod registration;
+mod uploads;
 
 pub use health::AcceptTimes;
 pub use link::{LeaseKey, LeaseLink, Link, Progress, Signs};
@@ -66,6 +68,7 @@ use tokio::sync::watch;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
+use uploads::Uploads;
 
 /// What the supervisor works with.
 #[derive(Clone)]
@@ -188,6 +191,7 @@ pub struct Supervisor {
     registering: JoinSet<Registered>,
     duties: Duties,
     health: Arc<Health>,
+    uploads: Arc<Uploads>,
     attempts: JoinSet<()>,
     running: BTreeMap<LeaseKey, Running>,
     works: u64,
@@ -236,8 +240,10 @@ impl Supervisor {
         // tells.
         let incarnation = parts.clock.wall_ms().max(1);
         let signs = Signs { incarnation, running: Vec::new() };
+        let pool = parts.engine.as_ref().and_then(|engine| engine.pool());
         Supervisor {
-            registration: Registration::new(&settings, incarnation),
+            registration: Registration::new(&settings, incarnation).in_pool(pool),
+            uploads: Uploads::new(parts.link.clone(), parts.clock.clone()),
             duties: Duties::new(settings.node),
             health: Health::new(settings.node, parts.clone()),
             parts,
@@ -267,16 +273,26 @@ impl Supervisor {
         Supervisor { grace, ..self }
     }
 
+    /// Watches why the cluster refuses this worker its queue, with the remedy.
+    ///
+    /// The loop then registers without slots, and asks again now and then.
+    pub fn refusal(&self) -> watch::Receiver<Option<String>> {
+        self.registration.refusal()
+    }
+
     /// Works until `shutdown`, then drains.
     pub async fn run(mut self, shutdown: CancellationToken) {
         let beats_end = CancellationToken::new();
         let beats = self.parts.leases.heartbeats(self.signs.subscribe(), beats_end.clone());
         let beater = tasks::spawn(beats);
         let health = self.health.clone().run(self.signs.subscribe());
+        let (node, parts, uploads) = (self.settings.node, self.parts.clone(), self.uploads.clone());
+        let catalog = catalog::keep_reporting(node, parts, uploads, self.signs.subscribe());
         tokio::select! {
             biased;
             () = self.work(&shutdown) => {}
             never = health => match never {},
+            never = catalog => match never {},
         }
         self.drain().await;
         beats_end.cancel();
@@ -294,7 +310,8 @@ impl Supervisor {
                     Event::Part if mutants::is(Mutant::LostWakeup) => {}
                     // The tick would hide that bug.
                     Event::Tick if mutants::is(Mutant::LostWakeup) && self.has_leases() => {}
-                    Event::Part | Event::Engine | Event::Tick => break,
+                    Event::Part | Event::Engine => break,
+                    Event::Tick => break self.registration.tick(),
                     Event::Registered(registered) => {
                         self.registration.take(registered);
                         break;
@@ -341,7 +358,8 @@ impl Supervisor {
             && let Some(register) = self.registration.wanted(&part, &engines)
         {
             let (link, clock) = (self.parts.link.clone(), self.parts.clock.clone());
-            let registering = registration::register(link, clock, register);
+            let registering =
+                registration::register(link, clock, register, self.registration.protocol());
             self.registering.spawn(tasks::joined(registering));
         }
         let incarnation = self.registration.incarnation();
@@ -375,6 +393,7 @@ impl Supervisor {
             clock: self.parts.clock.clone(),
             tracer: self.parts.tracer.clone(),
             health: self.health.clone(),
+            uploads: self.uploads.clone(),
             models: self.models.clone(),
             model: part.lease(job).and_then(|lease| lease.model.clone()),
             work: self.works,
@@ -449,6 +468,10 @@ impl Supervisor {
             false => (Duration::ZERO, FAREWELL_MAX.min(self.settings.drain)),
             true => (self.grace, self.settings.drain),
         };
+        if !grace.is_zero() {
+            let (jobs, grace_ms) = (self.running.len(), grace.as_millis());
+            tracing::info!(%node, jobs, grace_ms, "letting the running jobs finish");
+        }
         let late = self.parts.clock.sleep(grace + timeout);
         let late = join(self.hand_over_after(grace), late);
         tokio::select! {
@@ -465,7 +488,7 @@ impl Supervisor {
         while self.registering.join_next().await.is_some() {}
         let register = self.registration.farewell();
         let (link, clock) = (self.parts.link.clone(), self.parts.clock.clone());
-        let farewell = registration::register(link, clock, register).await;
+        let farewell = registration::register(link, clock, register, self.registration.protocol()).await;
         if let Registered::At(_, index) = farewell {
             // From here on no lease can be granted to this process; all that were are in the part.
             self.parts.link.applied(index).await;

@@ -1,4 +1,8 @@
-//! A test double of an engine, which needs no device.
+//! Test doubles of engines, which need no device.
+
+mod pool;
+
+pub use pool::PaperPool;
 
 use crate::model_files::ModelFiles;
 use crate::port::{

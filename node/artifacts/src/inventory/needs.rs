@@ -31,7 +31,7 @@ pub enum Owner {
     ControlNet(String),
     /// A job that holds the digests of its LoRAs and ControlNets.
     JobFile(JobId),
-    /// A job with an input image, a mask or a control image.
+    /// A job with an input image, a mask or a control image, or a workflow's request and files.
     Input(JobId),
     /// A job that has succeeded.
     Result(JobId),
@@ -39,6 +39,8 @@ pub enum Owner {
     Probe,
     /// An upload that no job names yet. Only its node knows it.
     Upload,
+    /// A pool, by its name, whose workers have reported their node classes and models.
+    Catalog(String),
 }
 
 /// How well a blob is kept. Each level includes those before it.
@@ -59,10 +61,14 @@ pub enum Care {
 ///
 /// It decodes every job, so call it off the runtime.
 pub fn needs(state: &State) -> impl Iterator<Item = Need> + '_ {
-    registered(state).chain(state.jobs().flat_map(|(_, job)| of_job(job)))
+    let catalogs = state.pools().flat_map(|(name, pool)| {
+        let need = |digest| Need::image(digest, Owner::Catalog(name.to_owned()), Care::Replicated);
+        Vec::from_iter(pool.distinct_catalogs().into_iter().map(need))
+    });
+    registered(state).chain(catalogs).chain(state.jobs().flat_map(|(_, job)| of_job(job)))
 }
 
-/// The part of [`needs`] that does not depend on jobs.
+/// The part of [`needs`] that the registry names.
 pub(super) fn registered(state: &State) -> impl Iterator<Item = Need> + '_ {
     let registry = state.registry();
     let models = registry.versions.iter().flat_map(|Version { name, manifest, .. }| {
@@ -117,8 +123,12 @@ impl Need {
         Need { digest, file: None, owner, care }
     }
 
-    /// Whether its job is purged or archived in a later state, so that its blob may be deleted.
+    /// Whether its job is purged or archived in a later state, or its catalog replaced, so that its
+    /// blob may be deleted.
     pub(crate) fn has_lapsed(&self, state: &State) -> bool {
+        if let Owner::Catalog(pool) = &self.owner {
+            return state.pool(pool).is_none_or(|it| !it.distinct_catalogs().contains(&self.digest));
+        }
         self.owner.job().is_some_and(|job| state.job(job).is_none())
             || matches!(self.owner, Owner::Result(_)) && state.is_archived(&self.digest)
     }
@@ -134,6 +144,7 @@ impl Owner {
     pub fn name(&self) -> String {
         match self {
             Owner::Model(name) | Owner::Lora(name) | Owner::ControlNet(name) => name.clone(),
+            Owner::Catalog(pool) => pool.clone(),
             _ => self.job().map(|job| job.to_string()).unwrap_or_default(),
         }
     }
@@ -160,6 +171,7 @@ impl Owner {
             Owner::Result(_) => ("result", "an image of job "),
             Owner::Probe => ("probe", "a probe image of the rollout"),
             Owner::Upload => ("upload", "an uploaded image"),
+            Owner::Catalog(_) => ("catalog", "a catalog of pool "),
         }
     }
 }

@@ -8,6 +8,7 @@ use super::checkpointer::Checkpointer;
 use super::health::{Health, Stopwatch};
 use super::job_error;
 use super::meter::{self, Meter};
+use super::uploads::{FILES_AT_ONCE, Uploads};
 use super::{Assignment, LeaseLink, Link, Progress};
 use crate::proposer::ProposeFailure;
 use crate::traces::{Attempt, Tracer};
@@ -25,10 +26,11 @@ use atelier_state::job::{ArtifactRef, Digest};
 use atelier_state::lease::RevokeReason;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::part::Part;
+use atelier_state::pools::Protocol;
 use atelier_state::reply::{Refusal, Reply};
 use atelier_state::usage::Consumption;
 use atelier_state::{Warning, features, warning};
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::pin::pin;
@@ -57,6 +59,7 @@ pub(super) struct AttemptParts {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) tracer: Tracer,
     pub(super) health: Arc<Health>,
+    pub(super) uploads: Arc<Uploads>,
     pub(super) models: Option<Arc<dyn ModelStore>>,
     /// The model that the lease was granted for.
     pub(super) model: Option<Arc<str>>,
@@ -110,6 +113,10 @@ enum Ended {
     Stopped,
 }
 
+fn is_of_pool(job: &Assignment) -> bool {
+    Protocol::of_kind(&job.kind).is_some()
+}
+
 /// Corrects the cause that an engine has named, with what the job shows.
 fn with_likeliest_cause(parts: &AttemptParts, job: &Assignment, error: WorkError) -> WorkError {
     // A client's weights can spoil the output of any worker and any version.
@@ -123,7 +130,8 @@ fn with_likeliest_cause(parts: &AttemptParts, job: &Assignment, error: WorkError
         Cause::Capacity if FeatureBug::TooLargeBlamesWorker.is_on() => {
             error.caused_by(Cause::Worker)
         }
-        Cause::Worker if has_own_weights() || has_failed_before() => {
+        // A pool's job can crash or hang any server.
+        Cause::Worker if is_of_pool(job) || has_own_weights() || has_failed_before() => {
             error.caused_by(Cause::PresumedRequest)
         }
         _ => error,
@@ -347,13 +355,15 @@ async fn away(parts: &AttemptParts) {
 /// # Errors
 /// No reachable node has one. Its holder may be back for the next attempt.
 async fn pictures(parts: &AttemptParts, assignment: &Assignment) -> Result<Inputs, WorkError> {
-    let mut pictures = Inputs::default();
-    for digest in pictures_of(&assignment.kind, &assignment.parameters) {
-        let fetched = parts.leases.fetch_image((assignment.job, assignment.token), digest).await;
-        let missing = |error| WorkError::storage(format!("cannot fetch an input image: {error}"));
-        pictures.0.insert(digest, fetched.map_err(missing)?);
-    }
-    Ok(pictures)
+    let what = if is_of_pool(assignment) { "an input" } else { "an input image" };
+    let fetch = |digest: Digest| async move {
+        match parts.leases.fetch_image((assignment.job, assignment.token), digest).await {
+            Ok(bytes) => Ok((digest, bytes)),
+            Err(error) => Err(WorkError::storage(format!("cannot fetch {what}: {error}"))),
+        }
+    };
+    let digests = pictures_of(&assignment.kind, &assignment.parameters);
+    stream::iter(digests).map(fetch).buffered(FILES_AT_ONCE).try_collect().await.map(Inputs)
 }
 
 fn take(
@@ -388,10 +398,17 @@ async fn answer_to(
     let error = match drawn {
         Ok(pictures) => {
             let warnings = engine_warnings(parts, &pictures);
+            let lease = (assignment.job, assignment.token);
+            let stored = async {
+                match is_of_pool(assignment) {
+                    true => parts.uploads.store_result(lease, pictures).await,
+                    false => checkpointer.finish(pictures).await,
+                }
+            };
             let kept = tokio::select! {
                 biased;
                 () = orders.stop.cancelled() => return None,
-                kept = checkpointer.finish(pictures) => kept,
+                kept = stored => kept,
             };
             return Some(answer_with(parts, assignment, kept, warnings));
         }
@@ -417,6 +434,9 @@ async fn answer_to(
         _ => {
             let cause = error.cause.code();
             match error.cause {
+                Cause::Capacity if is_of_pool(assignment) => {
+                    tracing::info!(%error, cause, "declined; another worker may run the job");
+                }
                 Cause::Capacity => tracing::info!(%error, cause, "the job is too large here"),
                 _ => tracing::warn!(%error, cause, is_final = error.is_final, "attempt failed"),
             }

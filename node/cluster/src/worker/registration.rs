@@ -4,22 +4,27 @@
 //! comparison with the part; [`register`] moves.
 
 use super::{Link, SupervisorSettings};
+use atelier_engine::pool::PoolRole;
 use atelier_engine::port::EngineState;
 use atelier_ports::Clock;
 use atelier_state::command::{Command, RegisterNode};
 use atelier_state::features;
 use atelier_state::limits::{SLOTS_MAX, TEXT_BYTES_MAX};
 use atelier_state::part::Part;
+use atelier_state::pools::{PoolChange, PoolRefusal, Protocol};
 use atelier_state::reply::{LogIndex, Refusal, Reply};
 use atelier_state::roster::NodeId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Stands between the classes of a node whose engines are of several.
 pub const BETWEEN_CLASSES: &str = ", ";
 /// Before a registration that failed is tried again.
 const RETRY: Duration = Duration::from_millis(500);
+/// Lease times before a queue that has refused this worker is asked again. Each try is a log entry.
+const REFUSED_TICKS: u32 = 10;
 
 /// This process in the roster.
 #[derive(Debug)]
@@ -32,8 +37,13 @@ pub(super) struct Registration {
     // Whether the cluster understands that yet.
     says_witness: bool,
     serves: Option<Arc<str>>,
-    // Until the cluster has their queues, it would give this node image jobs.
-    knows_served_models: bool,
+    // Of the pool that `serves` names.
+    protocol: Option<Protocol>,
+    // Without its queue, a worker with an upstream has no slots: it would be given image jobs.
+    has_queue: bool,
+    awaits_level: bool,
+    refusal: watch::Sender<Option<String>>,
+    refused_ticks: u32,
     incarnation: u64,
     // Of all engines that were ready in this process, since pictures of one that is lost may be compared yet.
     classes: BTreeSet<String>,
@@ -50,6 +60,8 @@ pub(super) enum Registered {
     At(RegisterNode, LogIndex),
     /// The roster knows a later process under this node's id.
     Stale(u64),
+    /// A retry cannot succeed until an operator acts.
+    Refused(PoolRefusal),
     Failed,
 }
 
@@ -65,13 +77,35 @@ impl Registration {
             is_witness,
             says_witness: false,
             serves: settings.serves.clone(),
-            knows_served_models: false,
+            protocol: None,
+            has_queue: false,
+            awaits_level: false,
+            refusal: watch::Sender::new(None),
+            refused_ticks: 0,
             incarnation,
             classes,
             model,
             last,
             superseded,
         }
+    }
+
+    pub(super) fn in_pool(self, pool: Option<PoolRole>) -> Registration {
+        let Some(PoolRole { name, protocol, .. }) = pool else { return self };
+        Registration { serves: Some(name), protocol: Some(protocol), ..self }
+    }
+
+    pub(super) fn protocol(&self) -> Option<Protocol> {
+        self.protocol
+    }
+
+    pub(super) fn refusal(&self) -> watch::Receiver<Option<String>> {
+        self.refusal.subscribe()
+    }
+
+    /// Notes that a lease time has passed without an event.
+    pub(super) fn tick(&mut self) {
+        self.refused_ticks = self.refused_ticks.saturating_sub(1);
     }
 
     pub(super) fn incarnation(&self) -> u64 {
@@ -86,7 +120,9 @@ impl Registration {
         });
         if let Some(info) = ready.clone().next() {
             self.classes.extend(ready.clone().map(|info| info.class.clone()));
-            self.serves.clone_from(&info.serves);
+            if self.protocol.is_none() {
+                self.serves.clone_from(&info.serves);
+            }
             let is_understood = info.images.is_some()
                 || (info.serves.is_some() && part.features >= features::SERVED_ROUTING);
             self.model = if is_understood { cut(&info.model) } else { String::new() };
@@ -100,9 +136,8 @@ impl Registration {
         // Leases beyond it stay; an engine that is lost may come back and finish them.
         let slots = ready.map(|_| self.slots).sum::<u32>().min(SLOTS_MAX);
         self.says_witness = self.is_witness && part.features >= features::SETTINGS;
-        self.knows_served_models = part.features >= features::SERVED_MODELS;
-        let has_queue = self.serves.is_none() || self.knows_served_models;
-        let wanted = self.record(if has_queue && !awaits_model { slots } else { 0 });
+        self.check_queue(part.features);
+        let wanted = self.record(if self.has_queue && !awaits_model { slots } else { 0 });
         if let Some((last, index)) = &self.last
             && *last == wanted
             && part.applied < *index
@@ -130,6 +165,20 @@ impl Registration {
         (!is_known && !self.superseded).then_some(wanted)
     }
 
+    fn check_queue(&mut self, level: u32) {
+        let needed = if self.protocol.is_some() { features::POOLS } else { features::SERVED_MODELS };
+        self.has_queue = self.serves.is_none() || (level >= needed && self.refused_ticks == 0);
+        // A new cluster is at the first level for a moment.
+        let awaits_level = self.protocol.is_some() && (features::FIRST + 1..needed).contains(&level);
+        if awaits_level && !self.awaits_level {
+            tracing::warn!(
+                node = %self.node, level, needed,
+                "waiting for the feature level of pools; upgrade every node and worker"
+            );
+        }
+        self.awaits_level = awaits_level;
+    }
+
     /// Returns the last registration: no slots.
     pub(super) fn farewell(&self) -> RegisterNode {
         self.record(0)
@@ -141,7 +190,17 @@ impl Registration {
             Registered::At(record, index) => {
                 let (incarnation, slots) = (record.incarnation, record.slots);
                 tracing::info!(%node, incarnation, slots, index = index.0, "registered");
+                if record.serves.is_some() {
+                    self.refusal.send_replace(None);
+                }
                 self.last = Some((record, index));
+            }
+            Registered::Refused(refusal) => {
+                let error = Some(self.explain(refusal));
+                if self.refusal.send_replace(error.clone()) != error {
+                    tracing::error!(%node, error, "registration refused");
+                }
+                self.refused_ticks = REFUSED_TICKS;
             }
             Registered::Stale(known) => {
                 // The wall clock went back between two starts.
@@ -153,17 +212,35 @@ impl Registration {
         }
     }
 
+    fn explain(&self, refusal: PoolRefusal) -> String {
+        match (&self.serves, self.protocol) {
+            (Some(pool), Some(protocol)) => {
+                format!("cannot join the pool {pool} with the protocol {protocol}: {refusal}")
+            }
+            (Some(model), None) => format!(
+                "cannot serve the model {model}, because a pool has that name; choose another name \
+                 with --serves, or give the pool's protocol with --protocol"
+            ),
+            (None, _) => format!(
+                "cannot generate images: {refusal}, and its server with --upstream and --protocol"
+            ),
+        }
+    }
+
     fn record(&self, slots: u32) -> RegisterNode {
-        let classes: Vec<&str> = self.classes.iter().map(String::as_str).collect();
+        // Outside of its queue, a class or a model would make it look like an image worker.
+        let is_outside = self.serves.is_some() && !self.has_queue;
+        let classes = self.classes.iter().filter(|_| !is_outside);
+        let classes: Vec<&str> = classes.map(String::as_str).collect();
         RegisterNode {
             node: self.node,
             address: self.address.clone(),
             incarnation: self.incarnation,
             slots,
             class: cut(&classes.join(BETWEEN_CLASSES)),
-            model: self.model.clone(),
+            model: if is_outside { String::new() } else { self.model.clone() },
             witness: self.says_witness,
-            serves: self.serves.clone().filter(|_| self.knows_served_models),
+            serves: self.serves.clone().filter(|_| self.has_queue),
         }
     }
 }
@@ -173,23 +250,29 @@ pub(super) async fn register(
     link: Arc<dyn Link>,
     clock: Arc<dyn Clock>,
     record: RegisterNode,
+    protocol: Option<Protocol>,
 ) -> Registered {
-    let node = record.node;
-    match link.propose(Command::RegisterNode(record.clone())).await {
+    let (node, mut failed) = (record.node, Registered::Failed);
+    let command = match protocol.filter(|_| record.serves.is_some()) {
+        Some(protocol) => Command::pools(PoolChange::Register(record.clone(), protocol)),
+        None => Command::RegisterNode(record.clone()),
+    };
+    match link.propose(command).await {
         Ok((index, Reply::Done)) => return Registered::At(record, index),
         Ok((_, Reply::Refused(Refusal::StaleIncarnation(known)))) => {
             return Registered::Stale(known);
         }
+        Ok((_, Reply::Refused(Refusal::Pool(refusal)))) => failed = Registered::Refused(refusal),
         Ok((_, reply)) => tracing::error!(%node, ?reply, "registration was refused"),
         Err(error) => tracing::warn!(%node, %error, "not registered, tries again"),
     }
     clock.sleep(RETRY).await;
-    Registered::Failed
+    failed
 }
 
-/// Cuts a text to what the state takes.
+/// Cuts a text to what the state takes. It may be a server's, and a node refuses control characters.
 fn cut(text: &str) -> String {
-    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].replace(char::is_control, " ")
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod engine_link;
 mod fake_engine;
 mod fleet;
 mod health;
+mod pools;
 mod progress;
 mod proposer;
 mod relay;

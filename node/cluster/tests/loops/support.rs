@@ -33,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 pub const CLUSTER: &str = "test";
 pub const LEASE: Duration = Duration::from_secs(2);
+pub const POOL_GRACE: Duration = Duration::from_secs(20);
 
 pub fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -545,7 +546,9 @@ impl TestPeer {
         settings.lease = LEASE;
         adjust(&mut settings);
         let end = CancellationToken::new();
-        let task = tokio::spawn(Supervisor::new(parts, settings).run(end.clone()));
+        let has_pool = parts.engine.as_ref().is_some_and(|engine| engine.pool().is_some());
+        let grace = if has_pool { POOL_GRACE } else { Duration::ZERO };
+        let task = tokio::spawn(Supervisor::new(parts, settings).with_grace(grace).run(end.clone()));
         (end, task)
     }
 

@@ -6,6 +6,7 @@
 
 use super::resource_usage;
 use crate::gpu::Cards;
+use crate::pool::PoolRole;
 use crate::port::{
     ControlNetCapacity, Engine, EngineError, EngineEvent, EngineState, Output, StoredVersion,
     Vitals, Work, WorkError,
@@ -186,6 +187,10 @@ impl Engine for Fleet {
 
     fn engines(&self) -> Vec<EngineState> {
         self.engines.iter().map(|engine| engine.ready().borrow().clone()).collect()
+    }
+
+    fn pool(&self) -> Option<PoolRole> {
+        self.engines.first()?.pool()
     }
 
     fn vitals(&self) -> Vitals {

@@ -8,6 +8,11 @@ use atelier_prompt::options;
 ///
 /// The steps are the job's own, also where an input image or a checkpoint skips some.
 pub fn pixel_steps(kind: &str, parameters: &[u8], defaults: ImageDefaults) -> u64 {
+    if let Some(job) = crate::pool::images_of(kind, parameters).and_then(|it| it.image) {
+        // What is left to a pool's server is not known, and makes this 0.
+        let factors = [job.width, job.height, job.steps, job.images.max(1)];
+        return factors.into_iter().map(u64::from).fold(1, u64::saturating_mul);
+    }
     let Ok(job) = JobSpec::decode(kind, parameters) else { return 0 };
     let job = job.with_defaults(defaults);
     let size = (job.width, job.height);
@@ -40,5 +45,11 @@ mod tests {
         job.upscale = Some(wire::Upscale { factor: 2.0, steps: 5, ..Default::default() });
         assert_eq!(of(&job), (64 * 64 * 2 + 128 * 128 * 5) * 3);
         assert_eq!(pixel_steps("openai/v1", b"", defaults), 0);
+        let of_pool = wire::PoolImages { image: Some(job), ..Default::default() };
+        let kind = atelier_state::pools::Protocol::OpenAiImages.kind();
+        assert_eq!(pixel_steps(kind, &of_pool.encode_to_vec(), defaults), 0, "it has no height");
+        let image = of_pool.image.map(|job| wire::TextToImage { height: 32, ..job });
+        let sized = wire::PoolImages { image, ..Default::default() }.encode_to_vec();
+        assert_eq!(pixel_steps(kind, &sized, defaults), 64 * 32 * 2 * 3);
     }
 }
