@@ -85,7 +85,7 @@ pub struct WorkerParts {
     pub entropy: Arc<dyn Entropy>,
     /// Without one, the worker stays attached and gets no jobs.
     pub engine: Option<Arc<dyn Engine>>,
-    /// Default [`ModelFiles::None`].
+    /// Default [`ModelFiles::None`], which a pool's worker always has.
     pub models: ModelFiles,
     /// Takes the spans of attempts.
     pub traces: Option<Arc<dyn Traces>>,
@@ -111,13 +111,15 @@ pub struct WorkerOptions {
     pub gpu: String,
     /// The highest feature level that it supports. Default the latest.
     pub features: u32,
+    /// How long its jobs may continue when it stops. Default none, since image jobs have checkpoints.
+    pub grace: Duration,
 }
 
 /// Why a worker cannot start or continue. Each text has the cause and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WorkerEnd {
-    /// Its key, token, TLS settings or version is not accepted.
+    /// Its key, token, TLS settings, version or pool is not accepted.
     #[error("{0}")]
     Refused(String),
     /// An operator or the leader has removed it.
@@ -179,6 +181,7 @@ impl WorkerOptions {
             slots: 1,
             gpu: String::new(),
             features: features::LATEST,
+            grace: Duration::ZERO,
         }
     }
 }
@@ -189,10 +192,13 @@ impl RemoteWorker {
     /// # Errors
     /// [`WorkerEnd::Refused`] or [`WorkerEnd::Unreachable`].
     pub async fn start(
-        parts: WorkerParts,
+        mut parts: WorkerParts,
         options: WorkerOptions,
     ) -> Result<RemoteWorker, WorkerEnd> {
         files::delete_job_files(&parts.models).await;
+        if parts.engine.as_ref().is_some_and(|engine| engine.pool().is_some()) {
+            parts.models = ModelFiles::None;
+        }
         let enrolled = enroll::enroll(&parts, &options).await?;
         let remote = Arc::new(Remote::new(&parts, &options, &enrolled.reply));
         let settings = SupervisorSettings {
@@ -203,7 +209,7 @@ impl RemoteWorker {
         };
         let session = Session::new(remote.clone(), options.addresses, enrolled).run();
         let (models, shutdown) = (parts.models.clone(), CancellationToken::new());
-        let work = work(remote.clone(), parts, settings, shutdown.clone());
+        let work = work(remote.clone(), parts, settings, options.grace, shutdown.clone());
         let session = AbortOnDropHandle::new(tasks::spawn(session.in_current_span()));
         let work = AbortOnDropHandle::new(tasks::spawn(work.in_current_span()));
         Ok(RemoteWorker { remote, models, shutdown, session, work })
@@ -236,7 +242,18 @@ impl RemoteWorker {
         let is_target = |model: &str| {
             part.target_version().is_none_or(|version| **version.manifest.label() == *model)
         };
+        let level = part.features;
+        if self.remote.has_pool && self.remote.is_current() && level < features::POOLS {
+            reasons.push(format!(
+                "pools need feature level {}, and the cluster is at {level}; upgrade every node and \
+                 worker",
+                features::POOLS
+            ));
+        }
         reasons.extend(match state {
+            EngineState::Loading { .. } if self.remote.has_pool => {
+                Some("the upstream server is starting".to_owned())
+            }
             EngineState::Loading { .. } => Some("the engine is loading its model".to_owned()),
             EngineState::Unfit(error) => Some(format!("the engine is unfit: {error}")),
             EngineState::Ready(info) if !is_target(&info.model) => {
@@ -258,7 +275,7 @@ impl RemoteWorker {
         self.remote.ended().await
     }
 
-    /// Hands its jobs over, and leaves the cluster. Takes less than ten seconds.
+    /// Hands its jobs over, and leaves the cluster. Takes less than ten seconds after its grace.
     pub async fn stop(mut self) {
         self.shutdown.cancel();
         if let Err(error) = (&mut self.work).await {
@@ -300,6 +317,7 @@ async fn work(
     remote: Arc<Remote>,
     parts: WorkerParts,
     settings: SupervisorSettings,
+    grace: Duration,
     shutdown: CancellationToken,
 ) {
     let WorkerParts { clock, entropy, engine, models, traces, census, .. } = parts;
@@ -310,6 +328,8 @@ async fn work(
         linked.tracer = Tracer::new(traces::Parts { sink, clock: clock.clone(), entropy, node });
     }
     let supervisor = Supervisor::linked(linked, settings).with_models(stores.of_jobs.clone());
+    let mut refusal = supervisor.refusal();
+    let refused = async { refusal.wait_for(Option::is_some).await.ok()?.clone() };
     let loops = engine.zip(stores.of_versions.clone()).map(|(engine, store)| {
         EphemeralModelLoops::new(node, remote.clone(), engine, store, clock.clone())
     });
@@ -323,7 +343,8 @@ async fn work(
     tokio::select! {
         biased;
         _ = remote.ended() => {}
-        () = supervisor.run(shutdown) => {}
+        Some(cause) = refused => remote.end_with(WorkerEnd::Refused(cause)),
+        () = supervisor.with_grace(grace).run(shutdown) => {}
         end = engine::watch(&remote, is_repairing) => remote.end_with(end),
         () = models => {}
     }

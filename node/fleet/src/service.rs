@@ -10,6 +10,7 @@
 
 mod access;
 mod account;
+mod allowance;
 mod bodies;
 mod capacity;
 mod catch_up;

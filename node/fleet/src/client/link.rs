@@ -14,6 +14,7 @@ use atelier_proto::peer::v1 as pb;
 use atelier_state::blame::Cause;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::part::Part;
+use atelier_state::pools::PoolChange;
 use atelier_state::registry::{RegistryChange, RolloutStep};
 use atelier_state::{Command, Digest, Fail, JobId, LogIndex, NodeId, Reply};
 use bytes::Bytes;
@@ -60,6 +61,10 @@ impl Remote {
         match command {
             Command::Metered(_, command) => self.receipts_for(command),
             Command::Complete(it) => self.receipts_of(Some((it.job, it.token)), &it.artifacts),
+            Command::ChangePools(change) => match &**change {
+                PoolChange::ReportCatalog(_, catalog) => self.receipts_of(None, [catalog]),
+                _ => Some(Vec::new()),
+            },
             Command::ChangeRegistry(it) => match &it.change {
                 RegistryChange::Advance(_, RolloutStep::Probed(_, _, run)) => {
                     self.receipts_of(None, run.images.iter().map(|(image, _)| image))

@@ -38,6 +38,8 @@ pub(super) struct Remote {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) entropy: Arc<dyn Entropy>,
     pub(super) engine: Option<Arc<dyn Engine>>,
+    /// Whether its engine works for a pool.
+    pub(super) has_pool: bool,
     pub(super) part: watch::Sender<Arc<Part>>,
     /// `None` while no node acknowledges heartbeats.
     pub(super) attached: watch::Sender<Option<Arc<Connection>>>,
@@ -51,7 +53,7 @@ pub(super) struct Remote {
     /// Notified when an engine has become unfit, which is worth a heartbeat of its own.
     pub(super) became_unfit: Notify,
     pub(super) steps: Arc<Steps>,
-    /// Kept while their attempt or rollout lasts.
+    /// Kept while their attempt or rollout lasts. A catalog's is kept until the next one is stored.
     pub(super) receipts: Mutex<BTreeMap<Stored, Bytes>>,
     /// The number of images that are being uploaded.
     pub(super) uploads: watch::Sender<usize>,
@@ -91,6 +93,7 @@ impl Remote {
             clock: parts.clock.clone(),
             entropy: parts.entropy.clone(),
             engine: parts.engine.clone(),
+            has_pool: parts.engine.as_ref().is_some_and(|engine| engine.pool().is_some()),
             part: watch::Sender::new(Arc::new(part)),
             attached: watch::Sender::new(None),
             end: watch::Sender::new(None),
@@ -178,7 +181,7 @@ impl Remote {
         lock(&self.steps.newest).retain(|lease, _| is_leased(*lease));
         lock(&self.receipts).retain(|(lease, ..), _| match lease {
             Some(lease) => running.contains(lease) || is_leased(*lease),
-            None => part.registry.rollout.is_some(),
+            None => self.has_pool || part.registry.rollout.is_some(),
         });
     }
 

@@ -64,6 +64,9 @@ impl Remote {
             error: status.message().to_owned(),
         })?;
         let holders: Vec<NodeId> = stored.holders.into_iter().map(NodeId).collect();
+        if self.has_pool && lease.is_none() {
+            lock(&self.receipts).retain(|(lease, ..), _| lease.is_some());
+        }
         lock(&self.receipts).insert((lease, digest, holders.clone()), stored.receipt);
         Ok(Kept { digest, holders })
     }

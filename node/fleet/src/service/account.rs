@@ -3,9 +3,12 @@
 //! The rates are far above what an honest worker needs. Each node counts by itself.
 
 use super::access::Identity;
+use super::allowance::{Allowance, Content};
 use super::capacity::{Lane, Lanes};
 use super::{LeaseKey, Service, lock};
-use atelier_state::limits::SLOTS_MAX;
+use atelier_artifacts::ARTIFACT_BYTES_MAX;
+use atelier_engine::pool::CATALOG_BYTES_MAX;
+use atelier_state::limits::{SLOTS_MAX, WORKFLOW_FILES_MAX};
 use atelier_state::{ArtifactRef, Digest};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -19,6 +22,15 @@ const REQUESTS: Rate = Rate { per_s: 2_000, burst: 4_000 };
 const COMMANDS: Rate = Rate { per_s: 2, burst: 2 * SLOTS_MAX as u64 };
 /// Bytes of images that no job's result names. They stay on disk until the next collection.
 const UNUSED_BYTES: Rate = Rate { per_s: 1 << 20, burst: 1 << 30 };
+/// The same for the files of workflows, of which the largest result must fit.
+const UNUSED_OUTPUT_BYTES: Rate = Rate {
+    per_s: UNUSED_BYTES.per_s,
+    burst: UNUSED_BYTES.burst + (WORKFLOW_FILES_MAX * ARTIFACT_BYTES_MAX) as u64,
+};
+/// Bytes of catalogs: one of 15 MiB at each of an engine's readings.
+const CATALOG_BYTES: Rate = Rate { per_s: 1 << 19, burst: 4 * CATALOG_BYTES_MAX as u64 };
+/// What a small catalog counts for, which limits their number.
+const CATALOG_BYTES_MIN: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rate {
@@ -51,6 +63,7 @@ struct Used {
     messages: Bucket,
     commands: Bucket,
     unused_bytes: Bucket,
+    catalog_bytes: Bucket,
     /// The watcher drops those that have ended.
     leases: BTreeMap<LeaseKey, UsedByLease>,
 }
@@ -137,23 +150,28 @@ impl Account {
         used.commands.take(COMMANDS, 1, now).map_err(|_| too_many("commands"))
     }
 
-    /// Counts an image before it is stored. A repeat is free.
-    pub(super) fn count_image(
+    /// Counts a file before it is stored. A repeat under a lease is free.
+    pub(super) fn count_file(
         &self,
-        (lease, images_max): (LeaseKey, usize),
+        Allowance { lease, content, files_max }: Allowance,
         (digest, bytes): (Digest, u64),
         now: Duration,
     ) -> Result<(), Status> {
-        let Used { leases, unused_bytes, .. } = &mut *lock(&self.used);
+        let Used { leases, unused_bytes, catalog_bytes, .. } = &mut *lock(&self.used);
+        if content == Content::Catalog {
+            let taken = catalog_bytes.take(CATALOG_BYTES, bytes.max(CATALOG_BYTES_MIN), now);
+            return taken.map_err(|_| too_many("catalogs"));
+        }
         let images = &mut leases.entry(lease).or_default().images;
         if images.contains_key(&digest) {
             return Ok(());
         }
-        if images.len() >= images_max {
-            let text = format!("this lease has stored {images_max} images, which is its limit");
+        if images.len() >= files_max {
+            let text = format!("this lease has stored {files_max} files, which is its limit");
             return Err(Status::permission_denied(text));
         }
-        let taken = unused_bytes.take(UNUSED_BYTES, bytes, now);
+        let rate = if content == Content::Output { UNUSED_OUTPUT_BYTES } else { UNUSED_BYTES };
+        let taken = unused_bytes.take(rate, bytes, now);
         taken.map_err(|_| too_many("images that no result names"))?;
         images.insert(digest, bytes);
         Ok(())
@@ -211,10 +229,25 @@ mod tests {
     }
 
     #[test]
+    fn the_largest_result_of_a_workflow_fits_once_and_catalogs_are_counted_apart() {
+        let account = account();
+        let stored = |job, content, bytes: usize| {
+            let allowed = Allowance { lease: lease(job), content, files_max: 65 };
+            let fits = |at: &u8| {
+                account.count_file(allowed, (Digest([*at; 32]), bytes as u64), NOW).is_ok()
+            };
+            (0..=u8::MAX).take_while(fits).count()
+        };
+        assert_eq!([1, 2].map(|job| stored(job, Content::Output, ARTIFACT_BYTES_MAX)), [65, 15]);
+        assert_eq!(stored(0, Content::Catalog, 1), 128);
+    }
+
+    #[test]
     fn images_that_no_result_names_are_limited_across_leases() {
         let (account, digest, bytes) = (account(), Digest([1; 32]), UNUSED_BYTES.burst / 2);
         let store = |job| {
-            account.count_image((lease(job), 1), (digest, bytes), NOW).map_err(|it| it.code())
+            let allowed = Allowance { lease: lease(job), content: Content::Image, files_max: 1 };
+            account.count_file(allowed, (digest, bytes), NOW).map_err(|it| it.code())
         };
         assert_eq!([1, 1, 2, 3].map(store), [Ok(()), Ok(()), Ok(()), Err(Code::ResourceExhausted)]);
         let result = [ArtifactRef { digest, bytes, media_type: String::new(), holders: vec![] }];

@@ -106,8 +106,8 @@ async fn serve(service: Arc<Service>, request: Request<Body>) -> Result<Response
             None => std::future::pending().await,
         }
     });
-    let mut server =
-        WorkersServer::new(Handlers(service)).max_decoding_message_size(route.bytes_max);
+    let mut server = WorkersServer::new(Handlers(service))
+        .max_decoding_message_size(route.bytes_max.min(MESSAGE_BYTES_MAX));
     let handled = server.call(Request::from_parts(head, body));
     let Ok(response) = tokio::select! {
         biased;

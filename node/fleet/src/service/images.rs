@@ -1,25 +1,24 @@
-//! Stores the images of a worker's jobs, and sends it their inputs.
+//! Stores the files of a worker's jobs and its catalog, and sends it the inputs of its jobs.
 
 use super::access::leased_job;
 use super::account::Account;
-use super::receipt::{MEDIA_TYPE, Receipts, probe_lease};
-use super::{LeaseKey, Service, invalid, lease_from_wire};
-use atelier_artifacts::{FetchError, Kept, digest_of};
-use atelier_engine::text_to_image::{JobSpec, SIDE_MAX, pictures_of};
+use super::allowance::{Allowance, Content};
+use super::receipt::Receipts;
+use super::{Service, invalid, lease_from_wire};
+use atelier_artifacts::{ARTIFACT_BYTES_MAX, FetchError, Kept, digest_of};
+use atelier_engine::text_to_image::pictures_of;
+use atelier_ports::tasks;
 use atelier_proto::peer::v1 as pb;
-use atelier_state::limits::ARTIFACTS_MAX;
 use atelier_state::mutants::FeatureBug;
-use atelier_state::registry::{PROBE_PROMPTS, RolloutPhase};
-use atelier_state::{ArtifactRef, Digest, Job, NodeId, State};
+use atelier_state::{ArtifactRef, Digest, NodeId};
+use atelier_workflow::{Manifest, media};
 use bytes::{Bytes, BytesMut};
 use tonic::{Status, Streaming};
 
-/// Bytes of a `PutImage`: the largest image without compression, and the framing.
-pub(super) const REQUEST_BYTES_MAX: usize = 4 * (SIDE_MAX as usize).pow(2) + (1 << 20);
+/// Bytes of a `PutImage`: the largest file, and the framing.
+pub(super) const REQUEST_BYTES_MAX: usize = ARTIFACT_BYTES_MAX + (1 << 20);
 /// Images that are copied to other nodes at a time; others wait. A node accepts as many at a time.
 pub(super) const COPYING_MAX: usize = 8;
-/// Images that a lease may store beyond twice its job's: a checkpoint's may be generated again.
-const SPARE_IMAGES: usize = 4;
 
 impl Service {
     pub(super) async fn put_image(
@@ -30,18 +29,16 @@ impl Service {
         let worker = account.identity.node;
         let first = chunks.message().await?.ok_or_else(|| invalid("expected a chunk, got none"))?;
         let named = first.lease.as_ref().map(lease_from_wire).transpose()?;
-        self.confirmed(|state| allowance(state, worker, named)).await?;
-        let mut data = BytesMut::from(&first.data[..]);
-        drop(first);
-        while let Some(chunk) = chunks.message().await? {
-            data.extend_from_slice(&chunk.data);
-        }
-        let data = data.freeze();
+        let allowed = self.confirmed(|state| Allowance::of(state, worker, named)).await?;
+        let data = receive(first, chunks, allowed.content.bytes_max()).await?;
         let (digest, bytes) = (digest_of(&data).await, data.len() as u64);
         // The lease may have ended during the upload.
-        let (lease, images_max) = allowance(&self.state(), worker, named)?;
-        account.count_image((lease, images_max), (digest, bytes), self.parts.clock.now())?;
+        Allowance::of(&self.state(), worker, named)?;
+        let media_type = allowed.content.media_type(&data).map_err(invalid)?;
+        account.count_file(allowed, (digest, bytes), self.parts.clock.now())?;
         let turn = self.copying.acquire().await.expect("it is never closed");
+        let may_be_manifest = allowed.content == Content::Output && media_type == media::JSON;
+        let listed = if may_be_manifest { files_listed_in(data.clone()).await } else { None };
         let kept = self.parts.artifacts.keep(data).await;
         drop(turn);
         let Kept { mut holders, .. } = kept.map_err(|error| {
@@ -56,12 +53,11 @@ impl Service {
         if FeatureBug::EphemeralCopyCounts.is_on() {
             holders = vec![worker, holders[0]];
         }
-        let image = ArtifactRef { digest, bytes, media_type: MEDIA_TYPE.to_owned(), holders };
-        let receipt = Receipts::of(&self.state(), worker)?.sign(lease, &image);
+        let image = ArtifactRef { digest, bytes, media_type: media_type.to_owned(), holders };
         Ok(pb::StoredImage {
             digest: Bytes::copy_from_slice(&digest.0),
             holders: image.holders.iter().map(|node| node.0).collect(),
-            receipt: Bytes::copy_from_slice(receipt.as_bytes()),
+            receipt: Receipts::of(&self.state(), worker)?.issue(allowed.lease, &image, listed),
         })
     }
 
@@ -92,32 +88,24 @@ impl Service {
     }
 }
 
-/// Returns the lease under which a worker may store an image, and how many images that allows.
-fn allowance(
-    state: &State,
-    worker: NodeId,
-    named: Option<LeaseKey>,
-) -> Result<(LeaseKey, usize), Status> {
-    if let Some(lease) = named {
-        let images = images_of(leased_job(state, worker, lease)?).unwrap_or(ARTIFACTS_MAX);
-        return Ok((lease, 2 * images + SPARE_IMAGES));
+async fn receive(
+    first: pb::PutImageChunk,
+    mut chunks: Streaming<pb::PutImageChunk>,
+    bytes_max: usize,
+) -> Result<Bytes, Status> {
+    let (mut data, mut next) = (BytesMut::new(), Some(first));
+    while let Some(chunk) = next {
+        if data.len() + chunk.data.len() > bytes_max {
+            return Err(invalid(format!("the file has more than {bytes_max} bytes")));
+        }
+        data.extend_from_slice(&chunk.data);
+        next = chunks.message().await?;
     }
-    // Both versions are probed, and again if an engine restarts.
-    let lease = probing(state, worker).map(|lease| (lease, 4 * PROBE_PROMPTS.len()));
-    lease.ok_or_else(|| {
-        Status::permission_denied("an image needs a lease, unless a rollout's canary is probing")
-    })
+    Ok(data.freeze())
 }
 
-/// Returns the lease of the probe images, if the worker is the canary and has to generate them.
-pub(super) fn probing(state: &State, worker: NodeId) -> Option<LeaseKey> {
-    let rollout = state.registry().rollout_in_progress()?;
-    let is_probing = rollout.phase == RolloutPhase::Probing && rollout.canary == Some(worker);
-    is_probing.then(|| probe_lease(rollout.number))
-}
-
-/// Returns how many images a job asks for; `None` if this node cannot read its parameters.
-pub(super) fn images_of(job: &Job) -> Option<usize> {
-    let spec = JobSpec::decode(&job.submit.kind, &job.submit.parameters);
-    spec.ok().map(|spec| spec.images.max(1) as usize)
+/// Returns how many files a manifest lists; `None` if it is no manifest.
+async fn files_listed_in(data: Bytes) -> Option<usize> {
+    let parse = move || Manifest::parse(&data).ok().map(|manifest| manifest.files.len());
+    tasks::blocking(parse).await.ok()?
 }

@@ -5,8 +5,8 @@
 
 use super::access::leased_job;
 use super::account::Account;
-use super::receipt::{Receipts, probe_lease};
-use super::{LeaseKey, Service, images, invalid, lock, sanitize};
+use super::receipt::{CATALOG_LEASE, Receipts, probe_lease};
+use super::{LeaseKey, Service, allowance, invalid, lock, sanitize};
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_codec::part::part_to_proto;
 use atelier_codec::{command_from_proto, reply_to_proto};
@@ -16,6 +16,7 @@ use atelier_proto::peer::v1 as pb;
 use atelier_state::auth::Caller;
 use atelier_state::fleet::{FleetChange, ModelDefaults};
 use atelier_state::limits::ERROR_BYTES_MAX;
+use atelier_state::pools::PoolChange;
 use atelier_state::registry::{RegistryChange, RolloutStep};
 use atelier_state::usage::Consumption;
 use atelier_state::{
@@ -39,7 +40,7 @@ impl Service {
         let lease = lease_of(&command);
         clock.settled().await;
         // Another node may have shown the worker a lease that this one has not applied.
-        let is_allowed = self.state().check_worker_command(worker, &command).is_ok();
+        let is_allowed = check_allowed(&self.state(), worker, &command).is_ok();
         if !is_allowed {
             self.catch_up().await?;
         }
@@ -51,7 +52,7 @@ impl Service {
             now_ms: clock.wall_ms(),
         };
         let checked = validate::check(&command)
-            .and_then(|()| state.check_worker_command(worker, &command))
+            .and_then(|()| check_allowed(&state, worker, &command))
             .and_then(|()| review.correct(&mut command).map_err(Refusal::Invalid));
         if let Err(refusal) = checked {
             return Ok(self.reply(worker, lease, (state.applied(), Reply::Refused(refusal))));
@@ -111,6 +112,13 @@ impl Service {
     }
 }
 
+/// An older node would stop at an entry of a level that it does not know, before `apply` refuses it.
+fn check_allowed(state: &State, worker: NodeId, command: &Command) -> Result<(), Refusal> {
+    state.check_worker_command(worker, command)?;
+    let level = state.features();
+    (command.features() <= level).then_some(()).ok_or(Refusal::Unsupported(level))
+}
+
 /// Returns the lease that a command ends.
 fn lease_of(command: &Command) -> Option<LeaseKey> {
     match command.action() {
@@ -145,6 +153,13 @@ impl Review<'_> {
                 fail.finished_ms = self.now_ms;
             }
             Command::RegisterNode(it) => check_engine(&it.class, &it.model)?,
+            Command::ChangePools(change) => match &**change {
+                PoolChange::Register(it, _) => check_engine(&it.class, &it.model)?,
+                PoolChange::ReportCatalog(_, catalog) => {
+                    self.signer.check(CATALOG_LEASE, std::iter::once(catalog), self.receipts)?;
+                }
+                _ => {}
+            },
             Command::ChangeFleet(FleetChange::ReportMemory(_, it)) => {
                 check_engine(&it.class, &it.model)?;
             }
@@ -162,12 +177,16 @@ impl Review<'_> {
     }
 
     fn correct_result(&self, complete: &mut Complete) -> Result<(), String> {
-        let (asked, got) = (images::images_of(self.job(complete.job)?), complete.artifacts.len());
+        let job = self.job(complete.job)?;
+        let (asked, got) = (allowance::images_of(job), complete.artifacts.len());
         if let Some(asked) = asked.filter(|asked| *asked != got) {
             return Err(format!("artifacts: expected {asked}, got {got}"));
         }
         let lease = (complete.job, complete.token);
         self.signer.check(lease, complete.artifacts.iter(), self.receipts)?;
+        if job.submit.is_workflow() {
+            self.signer.check_manifest(lease, &complete.artifacts, self.receipts)?;
+        }
         for warning in &mut complete.warnings {
             for text in [&mut warning.code, &mut warning.field, &mut warning.message] {
                 *text = sanitize::text(text, text.len());

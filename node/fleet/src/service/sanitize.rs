@@ -1,6 +1,7 @@
 //! Bounds the texts and figures that a worker reports, which reach terminals, metrics and clients.
 
 use super::invalid;
+use atelier_engine::pool::NODE_STAGE_PREFIX;
 use atelier_engine::port::{EngineStep, Preview, StageTimes};
 use atelier_engine::text_to_image::{IMAGES_MAX, STEPS_MAX};
 use atelier_proto::peer::v1 as pb;
@@ -12,6 +13,8 @@ use tonic::Status;
 const STATUS_BYTES_MAX: usize = 256;
 /// Bytes of the name of a stage.
 const STAGE_BYTES_MAX: usize = 32;
+/// The same for a workflow, whose stages are the ids of its nodes.
+const NODE_STAGE_BYTES_MAX: usize = NODE_STAGE_PREFIX.len() + 128;
 /// Entries of each list in a heartbeat.
 const LIST_MAX: usize = SLOTS_MAX as usize;
 /// The longest time of one stage: a day.
@@ -19,6 +22,7 @@ const STAGE_US_MAX: u64 = 86_400_000_000;
 /// The engine state `unfit`, which also stands for unknown ones.
 const UNFIT: u32 = 3;
 const PNG_SIGNATURE: &[u8] = b"\x89PNG\r\n\x1a\n";
+const JPEG_SIGNATURE: &[u8] = b"\xff\xd8\xff";
 
 /// Replaces control characters with spaces, and cuts the text.
 pub(super) fn text(text: &str, bytes_max: usize) -> String {
@@ -59,14 +63,19 @@ pub(super) fn heartbeat(heartbeat: &mut pb::WorkerHeartbeat) -> Result<(), Statu
     Ok(())
 }
 
-pub(super) fn step(step: &pb::ProgressReply) -> EngineStep {
+pub(super) fn step(step: &pb::ProgressReply, is_workflow: bool) -> EngineStep {
     let [encode_us, denoise_us, decode_us] =
         [step.encode_us, step.denoise_us, step.decode_us].map(|us| us.min(STAGE_US_MAX));
-    let steps = step.steps.min(2 * STEPS_MAX);
+    // A workflow's node may count anything, such as frames or tiles.
+    let (steps, stage_bytes_max) = match is_workflow {
+        true => (step.steps, NODE_STAGE_BYTES_MAX),
+        false => (step.steps.min(2 * STEPS_MAX), STAGE_BYTES_MAX),
+    };
     // A copy, because a slice would keep the stream's whole buffer.
-    let preview = Some(&step.preview).filter(|it| it.starts_with(PNG_SIGNATURE));
+    let preview = Some(&step.preview)
+        .filter(|it| it.starts_with(PNG_SIGNATURE) || (is_workflow && it.starts_with(JPEG_SIGNATURE)));
     EngineStep {
-        stage: text(&step.stage, STAGE_BYTES_MAX),
+        stage: text(&step.stage, stage_bytes_max),
         image: step.image.min(IMAGES_MAX - 1),
         step: step.step.min(steps),
         steps,
@@ -94,12 +103,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_small_png_is_a_preview() {
+    fn only_a_small_png_or_a_workflows_jpeg_is_a_preview() {
         let has_preview = |preview: Vec<u8>| {
             let sent = pb::ProgressReply { preview: preview.into(), ..Default::default() };
-            step(&sent).preview.is_some()
+            [false, true].map(|is_workflow| step(&sent, is_workflow).preview.is_some())
         };
         let sent = [PNG_SIGNATURE.to_vec(), b"<svg/>".to_vec(), PNG_SIGNATURE.repeat(10_000)];
-        assert_eq!(sent.map(has_preview), [true, false, false]);
+        assert_eq!(sent.map(has_preview), [[true; 2], [false; 2], [false; 2]]);
+        assert_eq!(has_preview(JPEG_SIGNATURE.to_vec()), [false, true]);
     }
 }

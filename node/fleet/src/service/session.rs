@@ -14,6 +14,7 @@ use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::from_worker::Message;
 use atelier_state::limits::SLOTS_MAX;
 use atelier_state::part::Part;
+use atelier_state::pools::Protocol;
 use atelier_state::{JobId, LogIndex};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -224,14 +225,15 @@ impl Conversation {
     fn publish(&self, progress: pb::WorkerProgress) -> Result<(), Status> {
         let (job, token) = lease_from_wire(&progress.lease.unwrap_or_default())?;
         let lease = self.sent.as_ref().and_then(|sent| sent.part.lease(job));
-        if let Some(step) = progress.step.filter(|_| lease.is_some_and(|it| it.token == token)) {
+        if let Some((step, lease)) = progress.step.zip(lease.filter(|it| it.token == token)) {
+            let step = sanitize::step(&step, *lease.kind == *Protocol::ComfyUi.kind());
             let mut shared = lock(&self.session.shared);
             let begin = || self.service.parts.board.begin(job, token);
             shared
                 .progress
                 .entry((job, token))
                 .or_insert_with(begin)
-                .publish(sanitize::step(&step));
+                .publish(step);
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! pass over the workers, so none has a timer.
 
 use super::access::{leased_job, shutting_down};
-use super::{Service, images, lock};
+use super::{Service, allowance, lock};
 use std::time::Duration;
 use tonic::Status;
 
@@ -62,7 +62,7 @@ impl Service {
             }
             account.retain_leases(|lease| {
                 leased_job(&state, *worker, lease).is_ok()
-                    || images::probing(&state, *worker) == Some(lease)
+                    || allowance::probing(&state, *worker) == Some(lease)
             });
             true
         });
