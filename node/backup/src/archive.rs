@@ -1,7 +1,7 @@
 //! Archives kept results in object storage, and reads them after their purge.
 //!
 //! ```text
-//!   backlog ──► PNG files ──► job.json ──► index objects ──► SetArchiveOf(Archived)
+//!   backlog ──► files ──► job.json ──► index objects ──► SetArchiveOf(Archived)
 //! ```
 //!
 //! Every name has one content and is read back, so repeating a step, on any node, is harmless. The leader
@@ -13,6 +13,7 @@
 mod document;
 mod layout;
 mod page;
+mod pool;
 mod read;
 mod schedule;
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! What is copied, what is kept, what is refused, and that a node goes on from it.
 
+pub(crate) mod pools;
+
 use super::*;
 use atelier_artifacts::{ArtifactParts, ArtifactSettings};
 use atelier_net::channel_pool::Lines;

@@ -41,6 +41,11 @@ pub fn extension(media_type: &str) -> &'static str {
     TYPES.iter().find(|(known, _)| *known == media_type).map_or("bin", |(_, extension)| extension)
 }
 
+/// Returns the media type that has an extension; the inverse of [`extension`].
+pub fn of_extension(extension: &str) -> Option<&'static str> {
+    TYPES.iter().find(|(_, known)| *known == extension).map(|(media_type, _)| *media_type)
+}
+
 /// Returns the extension of a file name in lowercase, if it has a few letters and digits.
 pub fn extension_of_name(file_name: &str) -> Option<String> {
     let extension = file_name.rsplit_once('.')?.1.to_ascii_lowercase();

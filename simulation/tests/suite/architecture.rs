@@ -18,7 +18,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("health", "proto", ""),
     ("ports", "proto state", ""),
     ("auth", "ports proto state", ""),
-    ("blobs", "ports", "testing"),
+    ("blobs", "ports workflow", "testing"),
     ("limits", "ports", ""),
     ("codec", "proto state", ""),
     ("engine", "prompt proto state", ""),

@@ -1,5 +1,6 @@
 //! `job.json`: how a job's images were made, readable without Atelier.
 
+use super::pool;
 use atelier_engine::text_to_image::{JobSpec, option_values, skips_first_pass};
 use atelier_proto::client::v1 as wire;
 use atelier_raft::codec::{decode_job, encode_job};
@@ -13,27 +14,41 @@ use serde_json::{Value, json};
 pub(super) struct Image {
     pub(super) file: String,
     pub(super) digest: Digest,
-    /// `None` for an input.
-    pub(super) seed: Option<u64>,
+    /// `None` unless the built-in engine has generated it.
+    seed: Option<u64>,
+    pub(super) is_input: bool,
 }
 
-/// Lists a job's results, then its input image, its mask and its control image.
+impl Image {
+    pub(super) fn result(file: String, digest: Digest) -> Image {
+        Image { file, digest, seed: None, is_input: false }
+    }
+
+    /// Returns `None` for a text that is no digest, as that of an absent mask.
+    pub(super) fn input(file: String, digest: &str) -> Option<Image> {
+        Some(Image { file, digest: digest.parse().ok()?, seed: None, is_input: true })
+    }
+
+    /// Lists a job's input image, its mask and its control image.
+    pub(super) fn inputs_of(wire::TextToImage { source, control, .. }: wire::TextToImage) -> Vec<Image> {
+        let inputs = source.into_iter().flat_map(|it| [("input", it.image), ("mask", it.mask)]);
+        let inputs = inputs.chain(control.map(|it| ("control", it.image)));
+        inputs.filter_map(|(name, digest)| Image::input(format!("{name}.png"), &digest)).collect()
+    }
+}
+
+/// Lists a job's results, then its inputs.
 pub(super) fn images(job: &Job) -> Vec<Image> {
+    if job.submit.pool().is_some() {
+        return pool::files(job);
+    }
     let parameters = parameters(job);
     let first_seed = parameters.as_ref().map_or(0, |parameters| parameters.seed);
     let results = job.artifacts.iter().zip(0..).map(|(artifact, at)| Image {
-        file: format!("{at}.png"),
-        digest: artifact.digest,
         seed: Some(first_seed.saturating_add(at)),
+        ..Image::result(format!("{at}.png"), artifact.digest)
     });
-    let wire::TextToImage { source, control, .. } =
-        parameters.map(JobSpec::into_wire).unwrap_or_default();
-    let inputs = source.into_iter().flat_map(|it| [("input", it.image), ("mask", it.mask)]);
-    let inputs =
-        inputs.chain(control.map(|it| ("control", it.image))).filter_map(|(name, digest)| {
-            Some(Image { file: format!("{name}.png"), digest: digest.parse().ok()?, seed: None })
-        });
-    results.chain(inputs).collect()
+    results.chain(Image::inputs_of(parameters.map(JobSpec::into_wire).unwrap_or_default())).collect()
 }
 
 /// Describes a job and its files, even lost inputs. `record` is the job as the cluster serves it.
@@ -41,9 +56,9 @@ pub(super) fn images(job: &Job) -> Vec<Image> {
 /// Every node must encode the same bytes, so a change of them needs a feature level.
 pub(super) fn encode(job: &Job) -> Bytes {
     let images = images(job);
-    let file = |Image { file, digest, seed }: &Image| json!({ "file": file, "digest": digest.to_string(), "seed": seed });
+    let file = |Image { file, digest, seed, .. }: &Image| json!({ "file": file, "digest": digest.to_string(), "seed": seed });
     let warning = |Warning { code, field, message }: &Warning| json!({ "code": code, "field": field, "message": message });
-    let (results, inputs): (Vec<&Image>, _) = images.iter().partition(|it| it.seed.is_some());
+    let (results, inputs): (Vec<&Image>, _) = images.iter().partition(|it| !it.is_input);
     let mut record = Job { archive: Archive::Archived, ..job.clone() };
     // These change over time.
     record.submit.keep = true;
@@ -63,6 +78,9 @@ pub(super) fn encode(job: &Job) -> Bytes {
     if let Some(parameters) = parameters(job) {
         add_parameters(&mut document, &parameters);
         add_options(&mut document, parameters.into_wire());
+    }
+    if job.submit.pool().is_some() {
+        pool::describe(&mut document, job);
     }
     format!("{document:#}\n").into()
 }

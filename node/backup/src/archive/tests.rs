@@ -1,5 +1,7 @@
 //! Archiving and reading back, with storage in memory and a paused clock.
 
+mod pools;
+
 use super::*;
 use crate::bucket::tests::Bucket;
 use atelier_artifacts::{digest_of, tenant_segment};

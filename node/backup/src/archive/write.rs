@@ -17,14 +17,14 @@ impl Archiver {
         let (state, tenant) = (&self.state(), &*job.submit.tenant);
         let layout = Layout::new(state, &self.cluster);
         let (result, mut index) = (layout.result(job), Vec::new());
-        for Image { file, digest, seed } in document::images(job) {
-            let png = match self.parts.artifacts.fetch(digest).await {
+        for Image { file, digest, is_input, .. } in document::images(job) {
+            let bytes = match self.parts.artifacts.fetch(digest).await {
                 // A lost input must not cost the results.
-                Err(FetchError::NotFound(_)) if seed.is_none() => continue,
+                Err(FetchError::NotFound(_)) if is_input => continue,
                 fetched => fetched?,
             };
             let object = layout.object(&result, &file);
-            self.put(&object, png, is_repeat).await?;
+            self.put(&object, bytes, is_repeat).await?;
             index.push((format!("{}/{result}.{file}", image_index(state, digest, None)), object));
         }
         let (object, json) = (layout.object(&result, "job.json"), document::encode(job));

@@ -7,6 +7,7 @@ use super::within;
 use crate::names::{Failure, check_name};
 use crate::s3_errors::{element, failure, failure_of_connection, failure_of_response};
 use atelier_ports::blobs::BlobFault;
+use atelier_workflow::media;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use md5::{Digest, Md5};
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{HttpClient, HttpRequest, HttpResponse};
 use reqwest::Method;
-use reqwest::header::{CONTENT_LENGTH, HeaderValue};
+use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -67,6 +68,11 @@ impl Signed {
         let headers = request.headers_mut();
         headers.insert(CONTENT_LENGTH, length.into());
         headers.insert("content-md5", HeaderValue::try_from(md5).expect("base64 is a valid value"));
+        // For those who read kept results straight from the bucket. The index has no such files.
+        let extension = media::extension_of_name(key).filter(|_| key.contains("results/"));
+        if let Some(media_type) = extension.and_then(|it| media::of_extension(&it)) {
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+        }
         let response = self.send(request, &encode(key, "/")).await?;
         Ok(response.headers().get("x-amz-version-id").is_some_and(|version| version != "null"))
     }
