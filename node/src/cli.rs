@@ -106,12 +106,8 @@ pub(crate) struct Start {
     /// Devices, with one engine each: auto, cuda:0,cuda:2 or cpu,cpu (engine.devices).
     #[arg(long, value_name = "LIST")]
     device: Option<String>,
-    /// Run requests on this OpenAI-compatible server instead of generating images (engine.upstream).
-    #[arg(long, value_name = "URL")]
-    upstream: Option<String>,
-    /// The model name that clients request from the upstream (engine.serves).
-    #[arg(long, value_name = "NAME")]
-    serves: Option<String>,
+    #[command(flatten)]
+    upstream: UpstreamFlags,
     /// Jobs at a time per engine, or on the upstream (engine.slots).
     #[arg(long, value_name = "N")]
     slots: Option<String>,
@@ -155,7 +151,9 @@ pub(crate) struct Worker {
     /// Devices, with one engine each: auto, cuda:0,cuda:2 or cpu,cpu (engine.devices).
     #[arg(long, value_name = "LIST")]
     device: Option<String>,
-    /// Jobs at a time per engine (engine.slots).
+    #[command(flatten)]
+    upstream: UpstreamFlags,
+    /// Jobs at a time per engine, or on the upstream (engine.slots).
     #[arg(long, value_name = "N")]
     slots: Option<String>,
     /// Join without taking jobs, to test the connection (engine.enabled = false).
@@ -167,6 +165,23 @@ pub(crate) struct Worker {
     /// Set any configuration key, such as log_format=json. Repeatable.
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
+}
+
+/// The flags of an upstream, which `start` and `worker` share.
+#[derive(Debug, Args)]
+struct UpstreamFlags {
+    /// Run requests on this server instead of generating images (engine.upstream).
+    #[arg(long, value_name = "URL")]
+    upstream: Option<String>,
+    /// The upstream's API: comfyui, openai-images or, on a permanent node, openai (engine.protocol).
+    #[arg(long, value_name = "NAME")]
+    protocol: Option<String>,
+    /// The upstream's pool, or the model name that clients request from it (engine.serves).
+    #[arg(long, value_name = "NAME")]
+    serves: Option<String>,
+    /// ComfyUI's directory, in which the files of finished jobs are deleted (engine.upstream_dir).
+    #[arg(long, value_name = "DIR")]
+    upstream_dir: Option<String>,
 }
 
 /// The flags that `start`, `worker` and `plan` share.
@@ -364,14 +379,13 @@ impl Start {
             ("--grpc", "listen.grpc", &self.grpc),
             ("--advertise", "listen.advertise", &self.advertise),
             ("--device", "engine.devices", &self.device),
-            ("--upstream", "engine.upstream", &self.upstream),
-            ("--serves", "engine.serves", &self.serves),
             ("--slots", "engine.slots", &self.slots),
             ("--no-engine", "engine.enabled", &no_engine),
             ("--log", "log", &self.log),
         ];
         let set = self.set.iter().map(|text| set_flag(text));
-        flags.into_iter().filter_map(setting).chain(self.model.settings()).chain(set).collect()
+        let flags = flags.into_iter().filter_map(setting).chain(self.model.settings());
+        flags.chain(self.upstream.settings()).chain(set).collect()
     }
 }
 
@@ -393,7 +407,7 @@ impl Worker {
         ];
         let flags = flags.into_iter().filter_map(setting).chain(self.model.settings());
         let set = self.set.iter().map(|text| set_flag(text));
-        sources(self.config.as_deref(), flags.chain(set).collect())
+        sources(self.config.as_deref(), flags.chain(self.upstream.settings()).chain(set).collect())
     }
 }
 
@@ -401,6 +415,18 @@ impl std::fmt::Debug for Worker {
     /// Omits the token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Worker").finish_non_exhaustive()
+    }
+}
+
+impl UpstreamFlags {
+    fn settings(&self) -> Vec<Setting> {
+        let flags = [
+            ("--upstream", "engine.upstream", &self.upstream),
+            ("--protocol", "engine.protocol", &self.protocol),
+            ("--serves", "engine.serves", &self.serves),
+            ("--upstream-dir", "engine.upstream_dir", &self.upstream_dir),
+        ];
+        flags.into_iter().filter_map(setting).collect()
     }
 }
 

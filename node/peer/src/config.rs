@@ -8,6 +8,7 @@ mod devices;
 mod ephemeral;
 mod fields;
 mod hub_id;
+mod peers;
 mod sources;
 mod text_file;
 mod upstream;
@@ -20,10 +21,11 @@ pub use devices::{Devices, ENGINES_MAX};
 pub use hub_id::HubId;
 pub use sources::{Fault, Faults, Setting, Sources};
 pub use text_file::read_text_file;
+pub use upstream::PoolKeys;
 
 use atelier_http::{AllowedOrigins, TrustedProxies};
 use atelier_proto::credentials::Fingerprint;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -102,6 +104,8 @@ pub struct Config {
     pub jobs: Jobs,
     /// The processes that own the devices.
     pub engine: EngineSettings,
+    /// The keys of `[engine]` that make its upstream a server of a pool.
+    pub pool: PoolKeys,
     /// How the peer leaves.
     pub shutdown: Shutdown,
     /// The object storage; `None` if no key of `[storage]` is set.
@@ -372,6 +376,7 @@ impl Default for Config {
                 start_retries: 5,
                 upstream: UpstreamSettings::default(),
             },
+            pool: PoolKeys::default(),
             shutdown: Shutdown { pause_ms: 0, hold_ms: 20_000 },
             storage: None,
             backup: BackupSettings::default(),
@@ -666,29 +671,6 @@ impl Config {
         if certificate && !ca && has_others {
             let expected = "the CA certificate, which nodes need to verify each other";
             missing("tls.ca", expected);
-        }
-    }
-
-    fn check_peers(&self, fault: &mut impl FnMut(&str, &str, String)) {
-        let ids: BTreeSet<u64> = self.peers.iter().map(|peer| peer.id).collect();
-        let addresses: BTreeSet<&str> = self.peers.iter().map(|p| p.address.as_str()).collect();
-        if ids.len() < self.peers.len() || addresses.len() < self.peers.len() {
-            fault("peers", "unique ids and addresses", fields::peers_text(&self.peers));
-        }
-        if self.peers.is_empty() {
-            return;
-        }
-        match self.peers.iter().find(|peer| peer.id == self.node) {
-            None if self.join || self.node == 0 => {}
-            None => {
-                let expected = format!("an entry for this node ({}), or join = true", self.node);
-                fault("peers", &expected, fields::peers_text(&self.peers));
-            }
-            Some(own) if own.address != self.advertised() => {
-                let expected = format!("{}, as in this node's entry in peers", own.address);
-                fault("listen.advertise", &expected, self.listen.advertise.clone());
-            }
-            Some(_) => {}
         }
     }
 }

@@ -504,7 +504,8 @@ impl Shared {
             ..SupervisorSettings::new(cluster, node, config.advertised())
         };
         let supervisor = Supervisor::new(parts, settings).with_models(self.model_store(outside));
-        let grace_ms = if config.engine.upstream.is_set() { config.shutdown.hold_ms } else { 0 };
+        let has_checkpoints = upstream::image_engine(config, outside).is_some();
+        let grace_ms = if has_checkpoints { 0 } else { config.shutdown.hold_ms };
         let supervisor = supervisor.with_grace(Duration::from_millis(grace_ms));
         Task::spawn("supervisor", |stop| supervisor.run(stop))
     }

@@ -7,6 +7,8 @@ const WORKER_KEYS: [&str; 8] =
     ["data", "ephemeral", "region", "log", "otlp_endpoint", "listen.http", "tls.", "engine."];
 /// The beginnings of those that it also uses without a worker token.
 const JOIN_KEYS: [&str; 2] = ["cluster", "join"];
+/// The keys that a pool's worker also uses.
+const POOL_KEYS: [&str; 1] = ["shutdown.hold_ms"];
 
 impl Config {
     /// Like [`Config::load`], for a worker that has a worker token: `ephemeral` is true, and
@@ -27,7 +29,8 @@ impl Config {
     /// that are not at their defaults.
     pub(crate) fn of_worker(&self, has_worker_token: bool) -> (String, Vec<&'static str>) {
         let join_keys = JOIN_KEYS.iter().filter(|_| !has_worker_token);
-        let keys = Vec::from_iter(WORKER_KEYS.iter().chain(join_keys));
+        let pool_keys = POOL_KEYS.iter().filter(|_| self.pool.protocol.is_some());
+        let keys = Vec::from_iter(WORKER_KEYS.iter().chain(join_keys).chain(pool_keys));
         let (used, unused): (Vec<_>, Vec<_>) =
             fields::all().partition(|field| keys.iter().any(|key| field.key.starts_with(**key)));
         let defaults = Config::default();
@@ -64,8 +67,6 @@ impl Config {
             ("peers", !self.peers.is_empty(), "founds no cluster"),
             ("promote", self.promote, "never votes"),
             ("witness", self.witness, "never votes"),
-            // Its removal would change the reference model of a served name without an operator.
-            ("engine.upstream", self.engine.upstream.is_set(), "only generates images"),
             ("backup.directory", self.backup.has_directory(), "makes no backups"),
             ("backup.storage", self.backup.storage == Some(true), "makes no backups"),
         ];

@@ -99,6 +99,8 @@ mod upstream;
 pub(super) const ENGINE: &[Field] = engine::FIELDS;
 /// The keys of an upstream.
 pub(super) const UPSTREAM: &[Field] = upstream::FIELDS;
+/// The value of `engine.protocol` for a served model.
+pub(super) const RELAY: &str = "openai";
 
 /// The sections, in the order of the printed file.
 const SECTIONS: &[&[Field]] = &[

@@ -49,7 +49,7 @@ impl Destinations {
             let (parts, metrics) = (parts(store.location().into()), metrics.clone());
             let report = Box::new(move |standing: &_| metrics.backed_up_to_storage(standing));
             let bucket = BucketParts { store, models: models.clone(), report };
-            let engine = outside.engine.clone().filter(|_| !config.engine.upstream.is_set());
+            let engine = super::upstream::image_engine(config, outside);
             let (liveness, clock) = (liveness.clone(), outside.clock.clone());
             let status = raft.status();
             let is_pending = move |state: &State| {

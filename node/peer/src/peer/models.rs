@@ -52,7 +52,7 @@ impl Shared {
             node: NodeId(config.node),
             log: self.log.clone(),
             proposer,
-            engine: outside.engine.clone().filter(|_| !config.engine.upstream.is_set()),
+            engine: super::upstream::image_engine(config, outside),
             store: self.model_store(outside)?,
             artifacts: self.artifacts.clone(),
             clock: outside.clock.clone(),

@@ -2,18 +2,43 @@
 
 use super::{Outside, Shared, StartError, Task};
 use crate::config::Config;
+use atelier_engine::port::Engine;
 use atelier_ports::Line;
 use atelier_state::NodeId;
-use atelier_upstream::{Origins, RelayService, Upstream, UpstreamEngine};
+use atelier_upstream::{Origins, PoolEngine, PoolSettings, RelayService, Upstream, UpstreamEngine};
 use std::sync::Arc;
 
+/// The client of an upstream.
+pub(super) enum Client {
+    Relay(Arc<Upstream>),
+    Pool(Arc<PoolEngine>),
+}
+
 /// Creates the upstream's client; `None` on a node without one.
-pub(super) fn open(
+pub(super) fn open(config: &Config, line: Option<Line>) -> Result<Option<Client>, StartError> {
+    if let Some(engine) = open_pool(config, line.clone())? {
+        return Ok(Some(Client::Pool(engine)));
+    }
+    let settings = Some(&config.engine.upstream).filter(|settings| settings.is_set());
+    let upstream = settings.cloned().map(|settings| Upstream::open_over(settings, line));
+    Ok(upstream.transpose()?.map(Client::Relay))
+}
+
+/// Creates the engine of a pool's worker; `None` for any other node.
+pub(super) fn open_pool(
     config: &Config,
     line: Option<Line>,
-) -> Result<Option<Arc<Upstream>>, StartError> {
-    let settings = Some(&config.engine.upstream).filter(|settings| settings.is_set());
-    Ok(settings.cloned().map(|settings| Upstream::open_over(settings, line)).transpose()?)
+) -> Result<Option<Arc<PoolEngine>>, StartError> {
+    let upstream = &config.engine.upstream;
+    let Some(protocol) = config.pool.protocol.filter(|_| upstream.is_set()) else { return Ok(None) };
+    let mut settings = PoolSettings::new(upstream.clone(), protocol);
+    settings.directory.clone_from(&config.pool.directory);
+    Ok(Some(PoolEngine::open(settings, line)?))
+}
+
+/// Returns the engine if it is the built-in one, which has model versions and checkpoints.
+pub(super) fn image_engine(config: &Config, outside: &Outside) -> Option<Arc<dyn Engine>> {
+    outside.engine.clone().filter(|it| !config.engine.upstream.is_set() && it.pool().is_none())
 }
 
 impl Shared {
@@ -22,8 +47,15 @@ impl Shared {
         &self,
         config: &Config,
         outside: &mut Outside,
-        upstream: Arc<Upstream>,
+        client: Client,
     ) -> Task {
+        let upstream = match client {
+            Client::Relay(upstream) => upstream,
+            Client::Pool(engine) => {
+                outside.engine = Some(engine.clone());
+                return Task::spawn("upstream", |stop| engine.supervise(stop));
+            }
+        };
         let status = self.log.status();
         let origins = Origins {
             cluster: config.cluster.clone(),

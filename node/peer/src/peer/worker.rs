@@ -6,7 +6,7 @@ mod probes;
 use super::bootstrap::check_model;
 use super::notify::{READY, STOPPING, notify};
 use super::run::{self, Place, RunError, Signals};
-use super::{Instruments, OriginError, StartError, certificates, models};
+use super::{Instruments, OriginError, StartError, certificates, models, upstream};
 use crate::config::Config;
 use access::Access;
 use atelier_engine::port::Engine;
@@ -50,12 +50,13 @@ struct Process {
 
 /// Runs an ephemeral worker until a signal asks it to leave, or it cannot go on.
 ///
-/// Each of `places` gets an engine. The configuration must have passed through
+/// Each of `places` gets an engine, unless it works for a pool. The configuration must have passed through
 /// [`super::claim_directory`].
 ///
 /// # Errors
 /// - [`RunError::Start`]: it did not join; the text has the remedy.
-/// - [`RunError::GivenUp`]: it was removed, lost the cluster, or its engines are unfit.
+/// - [`RunError::GivenUp`]: it was removed, lost the cluster, was refused by its pool, or its
+///   engines are unfit.
 /// - [`RunError::Impatient`]: a second signal interrupted the hand-over.
 pub async fn run_worker(
     config: Config,
@@ -66,6 +67,7 @@ pub async fn run_worker(
 ) -> Result<(), RunError> {
     log_start(&config, setup.token.is_some());
     check_model(&config).map_err(StartError::from)?;
+    let pool = upstream::open_pool(&config, None)?;
     let access = Access::open(&config, setup.token.as_ref()).await?;
     let metrics = Arc::new(Metrics::new(&config.data, instruments.cards.clone()));
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
@@ -76,7 +78,13 @@ pub async fn run_worker(
         .map(|tls| certificates::start(None, tls, metrics.clone(), clock.clone()));
     let engine_end = CancellationToken::new();
     let (settings, cards) = (run::child_settings(&config), instruments.cards.clone());
-    let (engine, keepers) = run::start_engines(places, settings, cards, &engine_end);
+    let (engine, keepers) = match pool {
+        Some(pool) => {
+            let supervisor = tokio::spawn(pool.clone().supervise(engine_end.clone()));
+            (Some(pool as Arc<dyn Engine>), vec![supervisor])
+        }
+        None => run::start_engines(places, settings, cards, &engine_end),
+    };
     let end_engines = run::end_engines(engine_end, keepers);
     let process = Process { config, engine, metrics, clock, probes };
     let joined = tokio::select! {
@@ -154,6 +162,9 @@ impl Process {
         host.trim().clone_into(&mut options.host);
         options.region.clone_from(&config.region);
         (options.slots, options.gpu, options.features) = (config.engine.slots, gpu, FEATURES);
+        if config.pool.protocol.is_some() {
+            options.grace = Duration::from_millis(config.shutdown.hold_ms);
+        }
         let started = RemoteWorker::start(parts, options).await;
         let refused = |reason| OriginError::NotLetIn { through: access.urls(), reason };
         Ok(started.map_err(|end| refused(end.to_string()))?)

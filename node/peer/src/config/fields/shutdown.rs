@@ -17,8 +17,8 @@ pub(super) const FIELDS: &[Field] = &[
         0..=600_000,
         " ms",
         shutdown.hold_ms,
-        "How long a node that is shutting down lets language and speech requests finish, and\n\
-         keeps HTTP requests open for images that other nodes are generating.\n\
+        "How long a node that is shutting down lets language and speech requests and a pool's\n\
+         jobs finish, and keeps HTTP requests open for images that other nodes are generating.\n\
          Allow for it in the service manager's stop timeout."
     ),
 ];

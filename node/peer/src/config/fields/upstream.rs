@@ -1,8 +1,9 @@
 //! The keys of `[engine]` that configure an upstream.
 
-use super::{Field, Kind, path, path_text};
+use super::{Field, Kind, RELAY, path, path_text};
 use crate::config::Continuation;
 use atelier_state::limits::NAME_BYTES_MAX;
+use atelier_state::pools::Protocol;
 use atelier_upstream::base_url;
 use toml::Value;
 
@@ -13,8 +14,17 @@ pub(super) const FIELDS: &[Field] = &[
         url,
         String::clone,
         engine.upstream.url,
-        "An OpenAI-compatible server, with or without /v1. The node then runs that server's\n\
-         requests instead of generating images. Requires engine.serves."
+        "A server that speaks engine.protocol, with or without /v1. The node then runs that\n\
+         server's requests instead of generating images. Requires engine.serves."
+    ),
+    text!(
+        "engine.protocol",
+        "openai, comfyui or openai-images",
+        protocol,
+        |protocol: &Option<Protocol>| protocol.map_or(RELAY, Protocol::name).to_owned(),
+        pool.protocol,
+        "The upstream's API. openai relays language and speech requests, on permanent nodes only.\n\
+         The other two make the node a worker of the pool that engine.serves names."
     ),
     text!(
         "engine.serves",
@@ -22,7 +32,8 @@ pub(super) const FIELDS: &[Field] = &[
         name,
         String::clone,
         engine.upstream.serves,
-        "The model name that clients request. Nodes with the same name share one queue."
+        "The model name that clients request, or the pool's name. Nodes with the same name share\n\
+         one queue."
     ),
     text!(
         "engine.upstream_model",
@@ -40,6 +51,15 @@ pub(super) const FIELDS: &[Field] = &[
         path_text,
         engine.upstream.key_file,
         "A file with the upstream's API key. A change takes effect without a restart."
+    ),
+    text!(
+        "engine.upstream_dir",
+        "a directory, or nothing",
+        path,
+        path_text,
+        pool.directory,
+        "The directory that holds ComfyUI's input, output and temp. The node deletes the files of\n\
+         its own jobs there. Empty: they stay."
     ),
     number!(
         "engine.upstream_timeout_ms",
@@ -74,6 +94,10 @@ const _: () = assert!(NAME_BYTES_MAX == 128);
 
 fn url(text: &str) -> Option<String> {
     if text.is_empty() { Some(String::new()) } else { base_url(text) }
+}
+
+fn protocol(text: &str) -> Option<Option<Protocol>> {
+    if text == RELAY { Some(None) } else { Protocol::parse(text).map(Some) }
 }
 
 fn name(text: &str) -> Option<String> {

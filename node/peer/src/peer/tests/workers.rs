@@ -2,6 +2,7 @@
 
 mod confinement;
 mod credentials;
+mod pools;
 mod sessions;
 
 use super::access::{TOKEN, secret};
