@@ -306,6 +306,22 @@ async fn error_responses_are_classified_without_repeating_the_request() {
 }
 
 #[tokio::test]
+async fn a_kept_file_has_the_content_type_of_its_extension() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let store = scripted_store(directory.path(), |request| {
+        let is_right = match request.starts_with("PUT /bucket/results/0.mp4 ") {
+            true => request.contains("content-type: video/mp4"),
+            false => !request.contains("content-type:"),
+        };
+        (if is_right { 200 } else { 400 }, String::new())
+    });
+    let store = store.await;
+    for name in ["results/0.mp4", "results/input-0.html", "index/a.0.mp4"] {
+        assert_eq!(store.put(name, "abc".into()).await, Ok(()), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn requests_carry_the_session_token() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let echo = mock_store(directory.path(), 200, "REQUEST").await;

@@ -488,7 +488,8 @@ impl Supervisor {
         while self.registering.join_next().await.is_some() {}
         let register = self.registration.farewell();
         let (link, clock) = (self.parts.link.clone(), self.parts.clock.clone());
-        let farewell = registration::register(link, clock, register, self.registration.protocol()).await;
+        let farewell =
+            registration::register(link, clock, register, self.registration.protocol()).await;
         if let Registered::At(_, index) = farewell {
             // From here on no lease can be granted to this process; all that were are in the part.
             self.parts.link.applied(index).await;

@@ -127,7 +127,9 @@ impl Need {
     /// blob may be deleted.
     pub(crate) fn has_lapsed(&self, state: &State) -> bool {
         if let Owner::Catalog(pool) = &self.owner {
-            return state.pool(pool).is_none_or(|it| !it.distinct_catalogs().contains(&self.digest));
+            return state
+                .pool(pool)
+                .is_none_or(|it| !it.distinct_catalogs().contains(&self.digest));
         }
         self.owner.job().is_some_and(|job| state.job(job).is_none())
             || matches!(self.owner, Owner::Result(_)) && state.is_archived(&self.digest)

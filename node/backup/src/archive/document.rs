@@ -30,7 +30,9 @@ impl Image {
     }
 
     /// Lists a job's input image, its mask and its control image.
-    pub(super) fn inputs_of(wire::TextToImage { source, control, .. }: wire::TextToImage) -> Vec<Image> {
+    pub(super) fn inputs_of(
+        wire::TextToImage { source, control, .. }: wire::TextToImage,
+    ) -> Vec<Image> {
         let inputs = source.into_iter().flat_map(|it| [("input", it.image), ("mask", it.mask)]);
         let inputs = inputs.chain(control.map(|it| ("control", it.image)));
         inputs.filter_map(|(name, digest)| Image::input(format!("{name}.png"), &digest)).collect()
@@ -48,7 +50,9 @@ pub(super) fn images(job: &Job) -> Vec<Image> {
         seed: Some(first_seed.saturating_add(at)),
         ..Image::result(format!("{at}.png"), artifact.digest)
     });
-    results.chain(Image::inputs_of(parameters.map(JobSpec::into_wire).unwrap_or_default())).collect()
+    results
+        .chain(Image::inputs_of(parameters.map(JobSpec::into_wire).unwrap_or_default()))
+        .collect()
 }
 
 /// Describes a job and its files, even lost inputs. `record` is the job as the cluster serves it.

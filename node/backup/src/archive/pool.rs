@@ -80,8 +80,10 @@ fn add_parameters(document: &mut Value, parameters: wire::PoolImages) {
     {
         document[name] = json!((value > 0).then_some(value));
     }
-    let scales =
-        [("guidance_scale", parameters.guidance_scale), ("true_cfg_scale", parameters.true_cfg_scale)];
+    let scales = [
+        ("guidance_scale", parameters.guidance_scale),
+        ("true_cfg_scale", parameters.true_cfg_scale),
+    ];
     for (name, scale) in scales {
         // Through its text, so that 4.1 does not become 4.099999904632568.
         document[name] = json!(scale.and_then(|it| it.to_string().parse::<f64>().ok()));

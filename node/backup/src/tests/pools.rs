@@ -47,7 +47,8 @@ pub(crate) fn lease_in_pool(
 
 pub(crate) fn workflow(request: Digest, input: Digest) -> Vec<u8> {
     let (request, inputs) = (request.to_string(), vec![format!("{input}-0000000000000007.jpg")]);
-    wire::Workflow { request, inputs, summary: "a cat".into(), ..Default::default() }.encode_to_vec()
+    wire::Workflow { request, inputs, summary: "a cat".into(), ..Default::default() }
+        .encode_to_vec()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -62,9 +63,8 @@ async fn a_restore_keeps_a_pool_its_catalog_and_its_unfinished_jobs() {
     let (media_type, holders) = ("application/json".to_owned(), vec![NodeId(1)]);
     let catalog = ArtifactRef { digest: digests[2], bytes: 7, media_type, holders };
     world.log.apply(&[Command::pools(PoolChange::ReportCatalog(NodeId(2), catalog))]);
-    let lease = |job| {
-        lease_in_pool(&world.log, job, Protocol::ComfyUi, workflow(digests[0], digests[1]))
-    };
+    let lease =
+        |job| lease_in_pool(&world.log, job, Protocol::ComfyUi, workflow(digests[0], digests[1]));
     let ((running, _), (job, token)) = (lease(1), lease(2));
     let fail = Fail { job, token, error: "no model".to_owned(), permanent: false, finished_ms: 1 };
     assert_eq!(world.log.apply(&[Command::TooLarge(fail, 0)]).replies, [Reply::Done]);

@@ -67,7 +67,8 @@ async fn report(
     let stored = uploads.store(None, MEDIA_TYPE.to_owned(), catalog).await;
     let stored = stored.map_err(|error| error.to_string())?;
     let (digest, bytes) = (stored.digest, stored.bytes);
-    let proposed = parts.link.propose(Command::pools(PoolChange::ReportCatalog(node, stored))).await;
+    let proposed =
+        parts.link.propose(Command::pools(PoolChange::ReportCatalog(node, stored))).await;
     if let (_, Reply::Refused(refusal)) = proposed.map_err(|error| error.to_string())? {
         return Err(refusal.to_string());
     }

@@ -166,10 +166,12 @@ impl Registration {
     }
 
     fn check_queue(&mut self, level: u32) {
-        let needed = if self.protocol.is_some() { features::POOLS } else { features::SERVED_MODELS };
+        let needed =
+            if self.protocol.is_some() { features::POOLS } else { features::SERVED_MODELS };
         self.has_queue = self.serves.is_none() || (level >= needed && self.refused_ticks == 0);
         // A new cluster is at the first level for a moment.
-        let awaits_level = self.protocol.is_some() && (features::FIRST + 1..needed).contains(&level);
+        let awaits_level =
+            self.protocol.is_some() && (features::FIRST + 1..needed).contains(&level);
         if awaits_level && !self.awaits_level {
             tracing::warn!(
                 node = %self.node, level, needed,

@@ -548,7 +548,8 @@ impl TestPeer {
         let end = CancellationToken::new();
         let has_pool = parts.engine.as_ref().is_some_and(|engine| engine.pool().is_some());
         let grace = if has_pool { POOL_GRACE } else { Duration::ZERO };
-        let task = tokio::spawn(Supervisor::new(parts, settings).with_grace(grace).run(end.clone()));
+        let task =
+            tokio::spawn(Supervisor::new(parts, settings).with_grace(grace).run(end.clone()));
         (end, task)
     }
 

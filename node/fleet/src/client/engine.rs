@@ -63,7 +63,8 @@ pub(super) async fn watch(remote: &Remote, is_repairing: impl Fn() -> bool) -> W
         let rollout = part.registry.rollout_in_progress();
         let runs_candidate = rollout.is_some_and(|it| part.target == Some(it.plan.to));
         // A pool's server may be restarted or updated at any time, and its worker waits for it.
-        let is_excused = remote.has_pool || runs_candidate || is_repairing() || !remote.is_current();
+        let is_excused =
+            remote.has_pool || runs_candidate || is_repairing() || !remote.is_current();
         if let Some(end) = unfitness.observe(remote.clock.now(), &engines, is_excused) {
             return end;
         }

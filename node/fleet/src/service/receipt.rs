@@ -28,7 +28,12 @@ impl Receipts {
     }
 
     /// Returns a file's receipt. `listed` is the number of files that it lists, if it is a manifest.
-    pub(super) fn issue(&self, lease: LeaseKey, file: &ArtifactRef, listed: Option<usize>) -> Bytes {
+    pub(super) fn issue(
+        &self,
+        lease: LeaseKey,
+        file: &ArtifactRef,
+        listed: Option<usize>,
+    ) -> Bytes {
         let mut receipt = self.sign(lease, file, None).as_bytes().to_vec();
         if listed.is_some() {
             receipt.extend(self.sign(lease, file, listed).as_bytes());

@@ -72,8 +72,9 @@ pub(super) fn step(step: &pb::ProgressReply, is_workflow: bool) -> EngineStep {
         false => (step.steps.min(2 * STEPS_MAX), STAGE_BYTES_MAX),
     };
     // A copy, because a slice would keep the stream's whole buffer.
-    let preview = Some(&step.preview)
-        .filter(|it| it.starts_with(PNG_SIGNATURE) || (is_workflow && it.starts_with(JPEG_SIGNATURE)));
+    let preview = Some(&step.preview).filter(|it| {
+        it.starts_with(PNG_SIGNATURE) || (is_workflow && it.starts_with(JPEG_SIGNATURE))
+    });
     EngineStep {
         stage: text(&step.stage, stage_bytes_max),
         image: step.image.min(IMAGES_MAX - 1),

@@ -229,11 +229,7 @@ impl Conversation {
             let step = sanitize::step(&step, *lease.kind == *Protocol::ComfyUi.kind());
             let mut shared = lock(&self.session.shared);
             let begin = || self.service.parts.board.begin(job, token);
-            shared
-                .progress
-                .entry((job, token))
-                .or_insert_with(begin)
-                .publish(step);
+            shared.progress.entry((job, token)).or_insert_with(begin).publish(step);
         }
         Ok(())
     }

@@ -69,7 +69,8 @@ impl Config {
         let (defaults, word) = (Config::default(), protocol.map_or(fields::RELAY, Protocol::name));
         for field in fields::UPSTREAM.iter().filter(|field| is_unused(field.key)) {
             if (field.get)(self) != (field.get)(&defaults) {
-                let expected = format!("the default, because engine.protocol {word} does not use it");
+                let expected =
+                    format!("the default, because engine.protocol {word} does not use it");
                 fault(field.key, &expected, (field.get)(self));
             }
         }
@@ -110,7 +111,10 @@ mod tests {
         let studio = "serves = 'studio'\nprotocol = 'comfyui'";
         let config = load(&format!("{studio}\nupstream_dir = 'a'\n[shutdown]\nhold_ms = 9"));
         let config = config.expect("it is valid");
-        assert_eq!((config.pool.protocol, config.of_worker(true).1), (Some(Protocol::ComfyUi), vec![]));
+        assert_eq!(
+            (config.pool.protocol, config.of_worker(true).1),
+            (Some(Protocol::ComfyUi), vec![])
+        );
         assert!(!config.engine.generates_images());
         for (engine, key) in [
             ("serves = 'chat'", "engine.protocol"),

@@ -30,7 +30,9 @@ pub(super) fn open_pool(
     line: Option<Line>,
 ) -> Result<Option<Arc<PoolEngine>>, StartError> {
     let upstream = &config.engine.upstream;
-    let Some(protocol) = config.pool.protocol.filter(|_| upstream.is_set()) else { return Ok(None) };
+    let Some(protocol) = config.pool.protocol.filter(|_| upstream.is_set()) else {
+        return Ok(None);
+    };
     let mut settings = PoolSettings::new(upstream.clone(), protocol);
     settings.directory.clone_from(&config.pool.directory);
     Ok(Some(PoolEngine::open(settings, line)?))

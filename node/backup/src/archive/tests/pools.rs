@@ -50,7 +50,10 @@ async fn a_kept_workflow_becomes_plain_files_that_outlive_its_purge() {
         assert_eq!(served.expect("it is indexed").bytes, text);
     }
     let (name, digest) = (format!("{input}-0000000000000007.jpg"), input.to_string());
-    assert_eq!(document["inputs"], json!([{ "file": "input-0.jpg", "digest": digest, "name": name }]));
+    assert_eq!(
+        document["inputs"],
+        json!([{ "file": "input-0.jpg", "digest": digest, "name": name }])
+    );
     assert_eq!(document["images"].as_array().map(Vec::len), Some(2));
     assert_eq!(document["images"][0]["media_type"], "video/mp4");
     assert_eq!([&document["pool"], &document["workflow"]["summary"]], ["studio", "a cat"]);
@@ -62,7 +65,8 @@ async fn a_kept_image_of_a_pool_has_its_parameters() {
     let image = world.store("input").await.to_string();
     let source = Some(Source { image, ..Default::default() });
     let image = TextToImage { prompt: "a cat".into(), seed: 7, source, ..Default::default() };
-    let parameters = PoolImages { image: Some(image), guidance_scale: Some(4.1), ..Default::default() };
+    let parameters =
+        PoolImages { image: Some(image), guidance_scale: Some(4.1), ..Default::default() };
     let job = (Protocol::OpenAiImages, parameters.encode_to_vec());
     let (folder, document) = world.keep_of_pool(job, &[("image/jpeg", "result")]).await;
     assert_eq!(world.object(&format!("{folder}/0.jpg")).await, "result");

@@ -102,7 +102,8 @@ async fn a_dial_out_worker_reports_its_catalog_and_progress_and_finishes_before_
     let job = submit.job;
     commit(&nodes[0], vec![Command::Submit(submit)]).await;
     reach(&nodes[2], |state| state.job(job).is_some()).await;
-    let watch = wire::WatchRequest { job_id: job.to_string(), previews: true, ..Default::default() };
+    let watch =
+        wire::WatchRequest { job_id: job.to_string(), previews: true, ..Default::default() };
     let mut events = nodes[2].client.clone().watch(watch).await.expect("known").into_inner();
     let first_step = async {
         loop {
