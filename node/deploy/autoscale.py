@@ -18,6 +18,7 @@ import ssl
 import subprocess
 import sys
 import time
+import urllib.parse
 import urllib.request
 
 # A worker that exits sooner has failed to start, for example because of a wrong token or a broken GPU.
@@ -80,15 +81,19 @@ class Fleet:
         print("stopped", worker.pid, flush=True)
 
 
-def slots_needed(urls: list[str], context: ssl.SSLContext) -> int | None:
+def slots_needed(urls: list[str], context: ssl.SSLContext, pool: str = "") -> int | None:
     """Returns the signal of the first node that has a current one, or None if none has."""
     key = os.environ.get("ATELIER_API_KEY")
     headers = {"Authorization": f"Bearer {key}"} if key else {}
+    path = "/api/v1/scaling" + (f"?pool={urllib.parse.quote(pool)}" if pool else "")
     for url in urls:
-        request = urllib.request.Request(url.rstrip("/") + "/api/v1/scaling", headers=headers)
+        request = urllib.request.Request(url.rstrip("/") + path, headers=headers)
         try:
             with urllib.request.urlopen(request, timeout=5, context=context) as response:
                 scaling = json.load(response)
+            # An older node ignores the pool, and reports the image queue.
+            if (scaling.get("pool") or "") != pool:
+                raise ValueError("that node has no pools; upgrade it")
             if not scaling.get("stale"):
                 return int(scaling["ephemeral_slots_needed"])
             print(
@@ -107,6 +112,7 @@ def main() -> None:
         "--url", action="append", required=True, help="a voter's HTTP URL; repeat it"
     )
     parser.add_argument("--ca", help="the cluster's CA certificate")
+    parser.add_argument("--pool", default="", help="scales a pool instead of the image queue")
     parser.add_argument("--max", type=int, required=True, help="the most workers")
     parser.add_argument("--interval", type=float, default=2, help="seconds between readings")
     parser.add_argument("--cooldown", type=float, default=300, help="seconds that a surplus stays")
@@ -117,7 +123,7 @@ def main() -> None:
     fleet, all_needed_at = Fleet(arguments.command), time.monotonic()
     try:
         while True:
-            count, needed = fleet.count(), slots_needed(arguments.url, context)
+            count, needed = fleet.count(), slots_needed(arguments.url, context, arguments.pool)
             wanted = count if needed is None else min(needed, arguments.max)
             if wanted >= count:
                 all_needed_at = time.monotonic()

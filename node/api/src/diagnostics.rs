@@ -423,11 +423,11 @@ fn drawing(engines: &[EngineState]) -> wire::Finding {
 fn device(engines: &[EngineState], cards: usize) -> Option<wire::Finding> {
     // A determinism class says it: `build/backend/device kind/fingerprint`.
     let device = |engine| match engine {
-        &EngineState::Ready(EngineInfo { ref class, .. }) => {
+        &EngineState::Ready(EngineInfo { ref class, serves: None, .. }) => {
             let mut parts = class.split('/').skip(1);
             Some((parts.next()?.starts_with("cuda"), parts.next()?))
         }
-        EngineState::Loading { .. } | EngineState::Unfit(_) => None,
+        _ => None,
     };
     let devices: BTreeSet<(bool, &str)> = engines.iter().filter_map(device).collect();
     let has_card = devices.last()?.0;

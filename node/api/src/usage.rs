@@ -1,5 +1,6 @@
 //! Reports the tenants' usage and the scaling signal.
 
+use crate::error::refused_by_pool;
 use crate::jobs::submit::level_needed;
 use crate::messages::errors;
 use crate::models::excerpt;
@@ -7,6 +8,7 @@ use crate::{Gateway, Listed, RequestContext, beside, denied};
 use atelier_cluster::status::scaling;
 use atelier_proto::client::v1 as wire;
 use atelier_state::features;
+use atelier_state::pools::PoolRefusal;
 use atelier_state::usage::{DAY_MS, Totals, Usage};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -17,17 +19,37 @@ use tonic::{Code, Status};
 const SINCE_DEFAULT: &str = "30d";
 
 impl Gateway {
-    /// Returns the scaling signal from this node's state, which is stale without a leader.
+    /// Returns the image queue's scaling signal from this node's state, which is stale without a
+    /// leader.
     pub async fn read_scaling(&self, context: &RequestContext) -> Result<wire::Scaling, Status> {
+        self.read_scaling_of(context, "").await
+    }
+
+    /// As [`Gateway::read_scaling`], for a pool unless its name is empty.
+    ///
+    /// # Errors
+    /// NOT_FOUND if this node knows no such pool.
+    pub async fn read_scaling_of(
+        &self,
+        context: &RequestContext,
+        pool: &str,
+    ) -> Result<wire::Scaling, Status> {
         let (state, clock, raft) = (self.view().state, &self.parts.clock, self.raft_status());
         // An older leader does not report how far it has applied.
         let stale = match state.features() >= features::WORKER_CLIENTS {
             true => !self.parts.leader.liveness.is_current(clock.now()),
             false => !(raft.is_led() && raft.follows_closely()),
         };
-        let now_ms = clock.wall_ms();
-        let signal = move || wire::Scaling { stale, ..scaling::at(&state, now_ms) };
-        self.measured(context, "GetScaling", beside(signal)).await
+        let (now_ms, name) = (clock.wall_ms(), pool.to_owned());
+        let signal = move || match name.as_str() {
+            "" => Some(scaling::at(&state, now_ms)),
+            name => scaling::of_pool(&state, name, now_ms),
+        };
+        let read = async {
+            let unknown = || refused_by_pool(PoolRefusal::Unknown, pool, "");
+            Ok(wire::Scaling { stale, ..beside(signal).await?.ok_or_else(unknown)? })
+        };
+        self.measured(context, "GetScaling", read).await
     }
 
     /// Lists the usage that the caller may see.

@@ -70,6 +70,28 @@ groups:
           summary: 'Jobs have waited for 15 minutes, and no worker is ready'
           action: 'Check the autoscaler, and whether GPU machines are available. `atelier doctor` names the workers that are loading or unfit. One that cannot connect, or has exited, has the cause in its own log.'
 
+      - alert: AtelierPoolHasNoWorker
+        expr: |
+          max by (job, pool) (atelier_pool_queue_depth) > 0
+            and max by (job, pool) (atelier_pool_slots_ready) == 0
+            unless on (job) max by (job) (atelier_queue_paused) > 0
+        for: 15m
+        labels: {severity: page}
+        annotations:
+          summary: 'Jobs have waited in the pool {{ $labels.pool }} for 15 minutes, and no worker is ready'
+          action: '`atelier doctor` names the workers whose server is unfit, with the reason. If there is none, check the autoscaler or start a worker.'
+
+      - alert: AtelierPoolJobsFail
+        # It does not page, since a user's own workflow may be at fault.
+        expr: |
+          max by (job, pool) (rate(atelier_pool_jobs_total{outcome="failed"}[15m]))
+            > 0.2 * max by (job, pool) (sum by (job, instance, pool) (rate(atelier_pool_jobs_total[15m])))
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'More than 20% of the jobs of the pool {{ $labels.pool }} fail'
+          action: 'Run `atelier job list --phase failed`, then `atelier job show` for the error of each attempt.'
+
       - alert: AtelierQueueOld
         # The first worker gets the same 15 minutes to start as above.
         expr: |
@@ -191,7 +213,7 @@ groups:
 
       - alert: AtelierModelsDiffer
         expr: |
-          count by (job) (count by (job, version) (atelier_model_info or atelier_attached_worker_models)) > 1
+          count by (job) (count by (job, version) (atelier_model_info{class!~"(upstream|comfyui).*"} or atelier_attached_worker_models)) > 1
             unless max by (job) (atelier_model_rollout_phase{phase=~"probing|canary|switching"}) > 0
         for: 15m
         labels: {severity: ticket}

@@ -305,6 +305,28 @@ tests:
         exp_samples:
           - {labels: '{model="embed"}', value: 1}
 
+  - name: a pool alerts if its jobs wait without a worker or fail, but not if it is idle or paused
+    interval: 1m
+    input_series:
+      - {series: 'atelier_pool_queue_depth{job="atelier", instance="a", pool="stuck"}', values: '2x20'}
+      - {series: 'atelier_pool_slots_ready{job="atelier", instance="a", pool="stuck"}', values: '0x20'}
+      - {series: 'atelier_pool_queue_depth{job="atelier", instance="a", pool="idle"}', values: '0x20'}
+      - {series: 'atelier_pool_slots_ready{job="atelier", instance="a", pool="idle"}', values: '0x20'}
+      - {series: 'atelier_pool_queue_depth{job="paused", instance="a", pool="held"}', values: '2x20'}
+      - {series: 'atelier_pool_slots_ready{job="paused", instance="a", pool="held"}', values: '0x20'}
+      - {series: 'atelier_queue_paused{job="paused", instance="a"}', values: '1x20'}
+      - {series: 'atelier_pool_jobs_total{job="atelier", instance="a", pool="broken", outcome="failed"}', values: '0+1x20'}
+      - {series: 'atelier_pool_jobs_total{job="atelier", instance="a", pool="busy", outcome="failed"}', values: '0+1x20'}
+      - {series: 'atelier_pool_jobs_total{job="atelier", instance="a", pool="busy", outcome="succeeded"}', values: '0+9x20'}
+      - {series: 'atelier_model_info{job="atelier", instance="a", version="x", class="c"}', values: '1x20'}
+      - {series: 'atelier_model_info{job="atelier", instance="b", version="y", class="upstream/sglang"}', values: '1x20'}
+    promql_expr_test:
+      - expr: 'count by (alertname, pool) (ALERTS{alertname=~"AtelierPool.*|AtelierModelsDiffer", alertstate="firing"})'
+        eval_time: 19m
+        exp_samples:
+          - {labels: '{alertname="AtelierPoolHasNoWorker", pool="stuck"}', value: 1}
+          - {labels: '{alertname="AtelierPoolJobsFail", pool="broken"}', value: 1}
+
   - name: a lasting mismatch, a storage fault and an automatic rollback alert, but a canary does not
     interval: 1m
     input_series:

@@ -31,6 +31,8 @@ pub struct Facts {
     pub queue: wire::QueueStatsReply,
     /// The settings history, newest first. It is needed only while the queue is paused.
     pub history: Vec<wire::SettingsVersion>,
+    /// The setting `comfy.pool`, if it is set and the observer sees all pools.
+    pub comfy_pool: Option<String>,
     /// The anonymous access, and the keys that the caller may see.
     pub keys: Option<wire::ListKeysReply>,
     /// The result of [`copies::check`](crate::copies::check).

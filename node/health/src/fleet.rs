@@ -22,10 +22,10 @@ pub(crate) fn out_of_rotation(facts: &Facts) -> BTreeSet<u64> {
     workers.filter(|it| it.breaker_open || it.responds_slowly).map(|it| it.node).collect()
 }
 
-/// Whether a worker can be given jobs, or is on its way there.
+/// Whether a worker can be given image jobs, or is on its way there.
 pub(crate) fn has_usable_worker(facts: &Facts) -> bool {
     let excluded = out_of_rotation(facts);
-    staying(&facts.members).any(|member| {
+    staying(&facts.members).filter(|member| member.serves.is_empty()).any(|member| {
         let engine = member.worker.as_ref().map(|report| report.engine.as_str());
         match member.is_ephemeral() {
             true => !matches!(engine, Some("unfit" | "none")) && !excluded.contains(&member.node),
@@ -34,11 +34,12 @@ pub(crate) fn has_usable_worker(facts: &Facts) -> bool {
     })
 }
 
-/// Returns one finding; none if the cluster has only permanent workers.
+/// Returns one finding; none if the cluster has only permanent workers, or only pools.
 pub(crate) fn summary(facts: &Facts) -> Option<Finding> {
     let Scaling { jobs_waiting, slots, slots_needed, .. } = *signal(facts)?;
-    let ephemeral = facts.members.iter().filter(|member| member.is_ephemeral()).count();
-    let live = staying(&facts.members).filter(|member| member.is_ephemeral()).count();
+    let is_counted = |member: &&Member| member.is_ephemeral() && member.serves.is_empty();
+    let ephemeral = facts.members.iter().filter(is_counted).count();
+    let live = staying(&facts.members).filter(is_counted).count();
     let has_worker = has_usable_worker(facts);
     if !has_worker && jobs_waiting > 0 {
         let mut found = vec![text::fleet_awaited(jobs_waiting, slots_needed)];
@@ -46,15 +47,17 @@ pub(crate) fn summary(facts: &Facts) -> Option<Finding> {
         return Some(warning(text::check_fleet(), found, text::fix_start_worker()));
     }
     let found = match (ephemeral, has_worker) {
-        (0, true) => return None,
-        (0, false) => text::fleet_idle(),
-        _ => text::fleet_size(live, ephemeral - live, slots, slots_needed),
+        (0, true) => None,
+        (0, false) => facts.queue.pools.is_empty().then(text::fleet_idle),
+        _ => Some(text::fleet_size(live, ephemeral - live, slots, slots_needed)),
     };
-    if ephemeral * 100 >= WORKERS_MAX * WORKERS_WARN_PERCENT {
-        let found = vec![found, text::fleet_nearly_full(ephemeral, WORKERS_MAX)];
+    let with_pools = facts.members.iter().filter(|member| member.is_ephemeral()).count();
+    if with_pools * 100 >= WORKERS_MAX * WORKERS_WARN_PERCENT {
+        let full = text::fleet_nearly_full(with_pools, WORKERS_MAX);
+        let found = Vec::from_iter(found.into_iter().chain([full]));
         return Some(warning(text::check_fleet(), found, text::fix_fleet_nearly_full()));
     }
-    Some(passed(text::check_fleet(), found))
+    Some(passed(text::check_fleet(), found?))
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ mod fleet;
 mod layout;
 mod models;
 pub mod node;
+mod pools;
 mod queue;
 mod quorum;
 mod region_names;

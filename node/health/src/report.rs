@@ -3,7 +3,7 @@
 use crate::facts::Roles;
 use crate::quorum::Electorate;
 use crate::{
-    Facts, access, fleet, layout, models, queue, region_names, regions, text, visits, warning,
+    Facts, access, fleet, layout, models, pools, queue, region_names, regions, text, visits, warning,
     workers,
 };
 use atelier_proto::client::v1::{Finding, Member};
@@ -40,10 +40,12 @@ pub fn judge(facts: &Facts) -> Vec<(Option<u64>, Finding)> {
     // Without a leader it is not known which workers are alive.
     if has_leader {
         cluster.extend(fleet::summary(facts).into_iter().chain(workers::check(facts)));
+        cluster.extend(pools::check(facts));
     }
     cluster.extend(facts.copies.iter().cloned());
     cluster.extend(queue::drained(&staying));
-    cluster.extend(models::served(&staying));
+    let unpooled = staying.iter().filter(|it| !pools::has_member(facts, it)).cloned();
+    cluster.extend(models::served(&Vec::from_iter(unpooled)));
     cluster.extend(visits::backups(&facts.visits));
     let clocks = visits::clocks(&facts.visits);
     cluster.extend(clocks.of_the_observer().filter(|_| facts.is_client));

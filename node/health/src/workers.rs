@@ -5,12 +5,12 @@
 use crate::facts::Roles;
 use crate::finding::finding;
 use crate::thresholds::{GPU_WARN_CELSIUS, LOADING_WARN_S, RESTARTS_WARN};
-use crate::{Facts, Message, fleet, text};
+use crate::{Facts, Message, fleet, pools, text};
 use atelier_proto::client::v1::FindingLevel::{self, Fail, Warn};
 use atelier_proto::client::v1::{Finding, Member, WorkerReport};
 
 /// The workers that a finding names.
-const EXAMPLES_MAX: usize = 3;
+pub(crate) const EXAMPLES_MAX: usize = 3;
 /// The level of a finding that only informs.
 const ADVICE: FindingLevel = FindingLevel::Ok;
 
@@ -38,7 +38,7 @@ fn named(worker: &Member) -> Message {
     text::worker_named(worker.node, host(worker))
 }
 
-fn host(worker: &Member) -> &str {
+pub(crate) fn host(worker: &Member) -> &str {
     worker.address.split_once("://").map_or(&worker.address, |(_, host)| host)
 }
 
@@ -57,13 +57,14 @@ fn summarise(
     Some(finding(text::check_workers(), level, found, fix))
 }
 
-/// Includes a worker that has just exited, whose last report gives the cause.
+/// Includes a worker that has just exited, whose last report gives the cause. The findings of a pool
+/// have its workers.
 fn unfit(facts: &Facts) -> Option<Finding> {
     let jobs_wait = fleet::signal(facts).is_some_and(|signal| signal.jobs_waiting > 0);
     let level = if jobs_wait && !fleet::has_usable_worker(facts) { Fail } else { Warn };
     summarise(facts, (level, text::fix_workers_unfit()), text::workers_unfit, |it, report| {
         let is_unfit = report.engine == "unfit" || report.unfit_engines > 0;
-        is_unfit.then(|| text::worker_fault(it.node, host(it), &report.detail))
+        (is_unfit && !pools::has_member(facts, it)).then(|| text::worker_fault(it.node, host(it), &report.detail))
     })
 }
 

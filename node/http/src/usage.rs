@@ -26,6 +26,7 @@ pub(super) fn routes() -> Vec<Route> {
             .returns(schema_of::<Usage>),
         get("/api/v1/scaling", scaling)
             .named("getScaling", "The slots that the backlog needs")
+            .query("pool", string().about("This pool instead of the image queue"))
             .returns(schema_of::<Scaling>),
     ]
 }
@@ -45,6 +46,11 @@ async fn usage(
     Ok(ok(&Usage::new(&reply.into_inner())))
 }
 
-async fn scaling(State(http): State<HttpState>, call: HttpRequest) -> Result<Response, Problem> {
-    Ok(ok(&Scaling::new(&http.gateway.read_scaling(&call.context()).await?)))
+async fn scaling(
+    State(http): State<HttpState>,
+    call: HttpRequest,
+    query: Query,
+) -> Result<Response, Problem> {
+    let pool = query.get("pool").unwrap_or_default();
+    Ok(ok(&Scaling::new(&http.gateway.read_scaling_of(&call.context(), pool).await?)))
 }

@@ -47,6 +47,10 @@ impl Engine for MeteredEngine {
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, WorkError>> {
+        // Another server's steps, files and declines are not those of the image model.
+        if self.inner.pool().is_some() {
+            return self.inner.attempt(request, events, stop);
+        }
         let (tap, mut tapped) = mpsc::channel(ENGINE_EVENTS_MAX);
         let resumed = request.resume.as_ref().map(|resume| (resume.point.image, resume.point.step));
         let mut stages = Stages::new(self.clock.now(), resumed);

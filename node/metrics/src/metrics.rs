@@ -13,6 +13,7 @@ mod gpu;
 mod inventory;
 mod optional;
 mod outputs;
+mod pools;
 mod regions;
 mod served;
 mod uploads;
@@ -119,6 +120,7 @@ struct Scraped {
     archive: archive::Backlog,
     backups: backups::BackupNotices,
     served: served::Served,
+    pools: pools::Pools,
     fleet: fleet::Fleet,
     workers: workers::Workers,
     members: Family<Role, Gauge>,
@@ -354,6 +356,7 @@ impl Metrics {
         scraped.archive.register(registry);
         scraped.backups.register(registry);
         scraped.served.register(registry);
+        scraped.pools.register(registry);
         scraped.fleet.register(registry);
         scraped.workers.register(registry);
         scraped.uploads.register(registry);
@@ -509,7 +512,9 @@ impl Metrics {
         self.scraped.archive.scrape(observed);
         self.scraped.backups.scrape();
         self.scraped.served.scrape(observed);
-        self.scraped.fleet.scrape(observed, self.scraped.workers.is_stale(observed));
+        let is_stale = self.scraped.workers.is_stale(observed);
+        self.scraped.fleet.scrape(observed, is_stale);
+        self.scraped.pools.scrape(observed, is_stale);
         self.scraped.workers.scrape(observed.state);
         let mut text = String::new();
         text::encode(&mut text, &self.registry).expect("a String takes every write");
@@ -559,6 +564,10 @@ impl Metrics {
         let mut ended: Vec<_> = ended.chain(state.cancelled().rev().take_while(is_new)).collect();
         ended.sort_by_key(|(_, job)| job.finished);
         for (id, job) in ended {
+            if job.submit.pool().is_some() {
+                self.scraped.pools.count_finished(state, job);
+                continue;
+            }
             cursor.outputs.compare(state, *id, job);
             let outcome = Outcome { outcome: job.phase.name() };
             self.finished.get_or_create(&outcome).inc();

@@ -42,6 +42,11 @@ class Signal(unittest.TestCase):
         self.assertEqual(autoscale.slots_needed([stale, old], context), 2)
         self.assertIsNone(autoscale.slots_needed([stale, stale], context))
 
+    @mock.patch.dict("os.environ", no_proxy="*")
+    def test_a_node_that_ignores_the_pool_is_skipped(self):
+        nodes = [self.node(ephemeral_slots_needed=9), self.node(ephemeral_slots_needed=2, pool="a")]
+        self.assertEqual(autoscale.slots_needed(nodes, ssl.create_default_context(), "a"), 2)
+
 
 class BackOff(unittest.TestCase):
     def setUp(self):

@@ -90,6 +90,9 @@ impl Gateway {
         facts.models = Some(models::reply::models(&state, &alive));
         facts.regions = Some(regions::reply::of(&state, &raft, &alive));
         facts.queue = convert::queue_stats(&state, context.principal.identity.confined_to());
+        if context.principal.identity.confined_to().is_none() {
+            facts.comfy_pool = state.settings().comfy_pool().map(str::to_owned);
+        }
         if facts.queue.paused {
             facts.history = convert::settings_history(&state).versions;
         }

@@ -45,7 +45,8 @@ fn version(state: &State, node: NodeId) -> Option<wire::Finding> {
 /// Reports a worker whose upstream has another model than its served name stands for.
 fn served_model(state: &State, id: NodeId) -> Option<wire::Finding> {
     let node = state.node(id).filter(|node| state.has_other_served_model(node))?;
-    let served = node.serves.as_deref()?;
+    // A pool's servers are compared in the findings of the cluster.
+    let served = node.serves.as_deref().filter(|name| state.pool(name).is_none())?;
     let reference = state.reference_model(served)?;
     let found = text::served_model_differs(&node.model, served, reference);
     Some(warning(text::check_model_version(), found, text::fix_served_model()))

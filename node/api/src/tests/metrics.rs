@@ -199,6 +199,45 @@ fn a_worker_with_another_served_model_is_counted() {
     assert!(with_served_models().contains("atelier_served_workers_mismatched{model=\"chat\"} 1"));
 }
 
+/// The metrics after one of a pool's two jobs was cancelled, and another pool was removed.
+fn with_pools() -> String {
+    use atelier_state::pools::{PoolChange, Protocol};
+    use atelier_state::{Cancel, Command, JobId, RaiseFeatures, Submit};
+    let (mut state, raft, protocol) = (State::new(), RaftStatus::default(), Protocol::OpenAiImages);
+    let add = |name: &str| Command::pools(PoolChange::Add(name.into(), protocol, Default::default()));
+    let submit = |id| {
+        let submit = Submit::new(JobId(id), protocol.kind(), Default::default());
+        Command::Submit(Submit { queue: Some("fast".into()), ..submit })
+    };
+    let raise = Command::RaiseFeatures(RaiseFeatures { level: atelier_state::features::LATEST });
+    let cancel = Command::Cancel(Cancel { job: JobId(1), reason: String::new(), finished_ms: 1 });
+    let remove = Command::pools(PoolChange::Remove("old".into(), Default::default()));
+    let (metrics, mut text) = (Metrics::new(Path::new("/"), None), String::new());
+    metrics.count_from(LogIndex(0));
+    let commands = [raise, add("fast"), add("old"), submit(1), submit(2), cancel, remove];
+    for (index, command) in (1..).zip(commands) {
+        state.apply(LogIndex(index), &command);
+        text = metrics.render(&Observed { state: &state, raft: &raft, ready: false, now_ms: 9 });
+    }
+    text
+}
+
+#[test]
+fn a_pools_jobs_have_their_own_series_which_end_with_the_pool() {
+    let text = with_pools();
+    for sample in [
+        "atelier_pool_queue_depth{pool=\"fast\"} 1",
+        "atelier_pool_slots_ready{pool=\"fast\"} 0",
+        "atelier_pool_ephemeral_slots_needed{pool=\"fast\"} 1",
+        "atelier_pool_jobs_total{pool=\"fast\",outcome=\"cancelled\"} 1",
+        "atelier_jobs_total{outcome=\"cancelled\"} 0",
+        "atelier_slots_needed 0",
+    ] {
+        assert!(text.lines().any(|line| line == sample), "{sample} in\n{text}");
+    }
+    assert!(!text.contains("pool=\"old\""), "{text}");
+}
+
 /// The metrics of a day on which each of 60 tenants has finished a job.
 fn with_usage() -> String {
     use atelier_state::usage::Consumption;
@@ -306,7 +345,7 @@ fn a_node_that_is_not_current_omits_the_scaling_signal() {
 fn series_names() -> BTreeSet<String> {
     // The second has samples only on a leader that lacks copies; a test with processes checks it.
     let mut names = BTreeSet::from(["up", "atelier_inventory_at_risk"].map(str::to_owned));
-    let texts = [complete(), with_served_models(), with_usage(), with_workers(3, true)];
+    let texts = [complete(), with_served_models(), with_pools(), with_usage(), with_workers(3, true)];
     for (family, kind) in texts.iter().flat_map(|text| families(text)) {
         let suffixes: &[&str] = match kind.as_str() {
             "counter" => &["_total"],

@@ -1,4 +1,4 @@
-//! The messages about ephemeral workers and the names of regions.
+//! The messages about ephemeral workers, pools and the names of regions.
 
 message_catalog! {
     // Ephemeral workers.
@@ -43,6 +43,27 @@ message_catalog! {
         "start new workers with a token from `atelier worker token NAME`, then run `atelier key \
          revoke {name}`";
     pub more_omitted(count) = "and {count} more";
+
+    // Pools.
+    pub check_pool() = "pool";
+    pub pool_size(pool, slots, running, waiting) =
+        "{pool}: {slots} ready slots, {running} running and {waiting} waiting jobs";
+    pub pool_has_no_worker() = "no worker is ready";
+    pub fix_start_pool_worker(pool, protocol) =
+        "check the autoscaler, or start a worker: `atelierd worker TOKEN --upstream URL --protocol \
+         {protocol} --serves {pool}`";
+    pub pool_servers_unfit(count) = "workers whose server is unfit: {count}";
+    pub fix_pool_servers() =
+        "start or repair these servers, and check the workers' engine.upstream and \
+         engine.protocol; they return by themselves";
+    pub pool_models_differ(pool, count) = "the servers of {pool} have {count} different models";
+    pub fix_pool_models() =
+        "any of them may get a job; load the same model under the same name on each, or use a \
+         pool for each model";
+    pub comfy_pool_unknown(pool) = "comfy.pool is {pool}, but no ComfyUI pool has that name";
+    pub fix_comfy_pool() =
+        "`atelier pool list` shows the pools; choose one with `atelier config set \
+         comfy.pool=NAME`, or start a worker for this one";
 
     // Mistyped regions.
     pub region_names_similar(region, other) =

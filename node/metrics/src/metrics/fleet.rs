@@ -45,7 +45,7 @@ impl Fleet {
         registry.register("ephemeral_slots_needed", help, self.ephemeral_slots_needed.clone());
         let help = "Slots of the cluster that can be given image jobs";
         registry.register("slots_ready", help, self.slots_ready.clone());
-        let help = "Ephemeral workers in the cluster, attached or not";
+        let help = "Ephemeral workers of the image queue, attached or not";
         registry.register("ephemeral_workers", help, self.ephemeral_workers.clone());
         let help = "Ephemeral workers that are drained or out of rotation";
         registry.register("unusable_workers", help, self.unusable_workers.clone());

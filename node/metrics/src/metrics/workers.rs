@@ -68,7 +68,7 @@ impl Workers {
         }
         self.by_model.clear();
         let nodes = attached.iter().filter_map(|(id, _)| state.node(*id));
-        for node in nodes.filter(|node| node.slots > 0) {
+        for node in nodes.filter(|node| node.slots > 0 && node.serves.is_none()) {
             let mut labels = state.registry().versions.iter().map(|it| it.manifest.label());
             // The same digits as the label `version` of `model_info`.
             let digits = labels.find(|it| **it == node.model).and_then(|it| it.rsplit('@').next());

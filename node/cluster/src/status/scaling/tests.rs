@@ -132,3 +132,36 @@ fn the_signal_follows_the_measured_backlog() {
     apply(&mut state, Command::SetSettings(SetSettings { expected_version: 0, changes, author }));
     assert_eq!(needed(&state), (0, 0));
 }
+
+#[test]
+fn a_pool_has_its_own_signal_and_leaves_that_of_the_image_queue_alone() {
+    use atelier_state::pools::{PoolChange, Protocol};
+    let (mut state, protocol) = (fleet_with_jobs(0), Protocol::OpenAiImages);
+    apply(&mut state, Command::RaiseFeatures(RaiseFeatures { level: features::POOLS }));
+    let node = start_worker(&mut state, 0);
+    let (address, class, model) = ("worker://gpu".to_owned(), String::new(), String::new());
+    let (incarnation, slots, witness, serves) = (2, 1, false, Some("fast".into()));
+    let register =
+        RegisterNode { node, address, incarnation, slots, class, model, witness, serves };
+    apply(&mut state, Command::pools(PoolChange::Register(register, protocol)));
+    for id in (1..22).map(JobId) {
+        let submit = Submit::new(id, protocol.kind(), Default::default());
+        apply(&mut state, Command::Submit(Submit { queue: Some("fast".into()), cost: 2, ..submit }));
+    }
+    let signal = |state: &State| of_pool(state, "fast", 0).expect("it exists");
+    assert_eq!((signal(&state).slots_needed, signal(&state).backlog_s), (1, None));
+
+    let assign = Command::Assign(Assign { job: JobId(1), node, incarnation });
+    let Reply::Assigned { token } = apply(&mut state, assign) else { unreachable!() };
+    let (digest, media_type, holders) = (Digest([1; 32]), "image/png".to_owned(), vec![NodeId(1)]);
+    let (artifacts, warnings) =
+        (vec![ArtifactRef { digest, bytes: 1, media_type, holders }; 2], Vec::new());
+    let complete = Complete { job: JobId(1), token, artifacts, warnings, finished_ms: 1 };
+    let a_minute = Consumption::new(0, 60_000_000, 0);
+    apply(&mut state, Command::Metered(a_minute, Box::new(Command::Complete(complete))));
+    let own = signal(&state);
+    assert_eq!((own.backlog_s, own.ephemeral_slots_needed), (Some(20.0 * 60.0), 10));
+    assert_eq!((own.slots, own.ephemeral_workers, own.pool.as_str()), (1, 1, "fast"));
+    assert_eq!(at(&state, 0), at(&fleet_with_jobs(0), 0));
+    assert_eq!(of_pool(&state, "other", 0), None);
+}

@@ -28,7 +28,7 @@ responses! {
     };
 
     Scaling(scaling: &wire::Scaling) {
-        /// To finish the backlog of the image queue within drain_s
+        /// To finish the backlog of the queue within drain_s
         slots_needed: u64,
         /// Of those, what the permanent workers do not provide, plus the slots of unusable workers
         ephemeral_slots_needed: u64,
@@ -48,5 +48,7 @@ responses! {
         oldest_wait_s: u64,
         /// Ephemeral workers that are drained or out of rotation
         unusable_workers: u64,
+        /// null for the image queue
+        pool: Option<String> = non_empty(&scaling.pool),
     };
 }

@@ -47,4 +47,18 @@ export const workers: Record<string, string> = {
     "请启动该区域的节点；如果是拼写错误，请运行 `atelier region set-primary NAME`",
   workers_in_other_regions: "{count} 个工作节点位于没有常驻节点的区域（{regions}）",
   fix_worker_region: "主区域之外的工作节点属于备用；如果名称有误，请用正确的 `--region` 重启它们",
+  check_pool: "服务器池",
+  pool_size: "{pool}：{slots} 个就绪槽位，{running} 个任务运行中，{waiting} 个等待中",
+  pool_has_no_worker: "没有就绪的工作节点",
+  fix_start_pool_worker:
+    "请检查自动扩缩容程序，或启动工作节点：`atelierd worker TOKEN --upstream URL --protocol {protocol} --serves {pool}`",
+  pool_servers_unfit: "{count} 个工作节点的服务器不可用",
+  fix_pool_servers:
+    "请启动或修复这些服务器，并检查工作节点的 engine.upstream 和 engine.protocol；它们会自动恢复",
+  pool_models_differ: "{pool} 的服务器上有 {count} 个不同的模型",
+  fix_pool_models:
+    "任务可能分配给其中任何一台；请在每台服务器上以相同名称加载同一模型，或每个模型使用一个池",
+  comfy_pool_unknown: "comfy.pool 为 {pool}，但没有同名的 ComfyUI 池",
+  fix_comfy_pool:
+    "`atelier pool list` 会列出各个池；请用 `atelier config set comfy.pool=NAME` 选择一个，或为该池启动工作节点",
 };
