@@ -172,6 +172,12 @@ impl NewJob {
         NewJob { submit: Submit { kind: kind.into(), parameters, cost, ..self.submit }, ..self }
     }
 
+    /// Makes it the job of an `openai-images` pool, with these parameters.
+    pub(crate) fn in_image_pool(self, pool: &str, parameters: Bytes) -> NewJob {
+        let (kind, queue) = (Protocol::OpenAiImages.kind().into(), Some(pool.into()));
+        NewJob { submit: Submit { kind, parameters, queue, ..self.submit }, ..self }
+    }
+
     /// Makes the command that accepts it.
     pub(crate) fn stamped(self, stamp: Stamp) -> Submit {
         let NewJob { id, deadline_s, submit } = self;
@@ -457,7 +463,7 @@ pub(crate) fn member(
         leases: state.leases_of(node).count() as u32,
         engine: known.map_or_else(String::new, |n| n.class.clone()),
         model: known
-            .filter(|n| n.serves.is_none())
+            .filter(|n| n.serves.is_none() || pool.is_some_and(|it| it.protocol == Protocol::OpenAiImages))
             .map_or_else(String::new, |n| n.model.to_string()),
         matched_index: opinion.matched,
         witness: known.is_some_and(|n| n.witness),

@@ -14,6 +14,7 @@ mod key_lookup;
 mod meter;
 pub(crate) mod notifier;
 mod options;
+mod pool_images;
 pub(crate) mod queue;
 pub(crate) mod remote_waiters;
 mod request;

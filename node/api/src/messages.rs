@@ -11,7 +11,7 @@ pub(crate) mod pools;
 pub(crate) mod tenants;
 pub(crate) mod warnings;
 
-pub use errors::invalid_request;
+pub use errors::{invalid_request, pool_needs_other_api, pool_runs_workflows};
 pub use excerpt::{FAULTS_MAX, excerpt, faults_omitted};
 pub(crate) use excerpt::{first_faults, status_text};
 pub use image_parameters::{

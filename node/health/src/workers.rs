@@ -57,8 +57,8 @@ fn summarise(
     Some(finding(text::check_workers(), level, found, fix))
 }
 
-/// Includes a worker that has just exited, whose last report gives the cause. The findings of a pool
-/// have its workers.
+/// Includes a worker that has just exited, whose last report gives the cause. A pool's workers are
+/// in the pool's finding.
 fn unfit(facts: &Facts) -> Option<Finding> {
     let jobs_wait = fleet::signal(facts).is_some_and(|signal| signal.jobs_waiting > 0);
     let level = if jobs_wait && !fleet::has_usable_worker(facts) { Fail } else { Warn };

@@ -17,10 +17,12 @@ use super::{HttpState, headers, ok, reply};
 use crate::messages;
 use crate::routes::{BYTES, Route, get, post};
 use crate::schema::{boolean, record};
+use atelier_api::messages::pool_runs_workflows;
 use atelier_api::{GenerateRequest, Interface};
 use atelier_http_core::probes::readiness_schema;
 use atelier_prompt::{embed, label};
 use atelier_proto::client::v1 as wire;
+use atelier_state::pools::Protocol;
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -106,19 +108,25 @@ fn versions_of(http: &HttpState, model: &str) -> Vec<String> {
     if versions.is_empty() { vec![version_of("")] } else { versions }
 }
 
-/// Returns the job's `model_version` for a model, which is a family or a label, and a version.
+/// Returns the job's `model_version` for a model, which is a pool, a family or a label, and a
+/// version.
 ///
 /// # Errors
 /// 404 if the cluster does not serve them. Any model passes until a node has loaded one.
 fn check(http: &HttpState, model: &str, version: Option<&str>) -> Result<String, Problem> {
+    // Clients that know of no versions send "1".
+    let version = version.filter(|version| *version != "1" || http.gateway.is_version_name("1"));
+    match http.gateway.pool_named(model) {
+        Some(Protocol::ComfyUi) => return Err(Problem::not_found(pool_runs_workflows(model))),
+        Some(_) if version.is_none() => return Ok(model.to_owned()),
+        _ => {}
+    }
     let is_named = |label: &String| label == model || label::name_of(label) == model;
     let served = http.gateway.served_versions();
     if !served.is_empty() && !served.iter().any(is_named) {
         let available = format!("{}, {}", http.gateway.model_name(), served.join(", "));
         return Err(Problem::not_found(messages::model_not_found(model.escape_debug(), available)));
     }
-    // Clients that know of no versions send "1".
-    let version = version.filter(|version| *version != "1" || http.gateway.is_version_name("1"));
     let Some(version) = version else {
         // A family other than the active one is served only by nodes with another version.
         let label = served.iter().find(|label| is_named(label)).map_or(model, String::as_str);
@@ -131,6 +139,21 @@ fn check(http: &HttpState, model: &str, version: Option<&str>) -> Result<String,
         let (version, model) = (version.escape_debug(), model.escape_debug());
         Problem::not_found(messages::model_version_not_found(version, model, available))
     })
+}
+
+/// As [`check`], for a job. Also returns the warning for a name that has passed only because no
+/// model is loaded yet.
+async fn select(
+    http: &HttpState,
+    call: &HttpRequest,
+    model: &str,
+    version: Option<&str>,
+) -> Result<(String, Option<wire::Warning>), Problem> {
+    http.gateway.find_pool(&call.context(), model).await;
+    let model_version = check(http, model, version)?;
+    let warning = http.gateway.other_model_warning("model_name", model);
+    let warning = warning.filter(|_| model_version.is_empty());
+    Ok((model_version, warning))
 }
 
 fn described(http: &HttpState, model: &str, version: Option<&str>) -> Response {
@@ -205,14 +228,14 @@ async fn draw(
     version: Option<&str>,
     request: Request,
 ) -> Result<Response, Problem> {
-    let model_version = check(http, model, version)?;
     let (mut call, body) = HttpRequest::read(http, request, BODY_BYTES_MAX).await?;
+    let selected = select(http, &call, model, version).await?;
     let (json, binary) = parts(&call, &body)?;
     let mut fields = Fields::read(json)?;
     let id = fields.text("id").unwrap_or_default();
     let wanted = wanted(&fields)?;
     let tensors = Tensors::read(fields.value("inputs"), binary)?;
-    let mut order = order(http, tensors, model_version, call.key(&body)?)?;
+    let mut order = order(http, tensors, selected, call.key(&body)?)?;
     let parameters = fields.value("parameters").and_then(Value::as_object).cloned();
     apply_parameters(http, &call, parameters.unwrap_or_default(), &mut order).await?;
     order.report_unknown(&fields.unread(|_, _| false));
@@ -241,7 +264,7 @@ struct Drawn {
 fn order(
     http: &HttpState,
     mut tensors: Tensors<'_>,
-    model_version: String,
+    (model_version, warning): (String, Option<wire::Warning>),
     key: Option<String>,
 ) -> Result<GenerateRequest, Problem> {
     let prompt = tensors.text("prompt")?.unwrap_or_default();
@@ -252,6 +275,7 @@ fn order(
     order.image.height = tensors.small("height")?.unwrap_or(0);
     order.image.images = tensors.small("images")?.unwrap_or(1);
     (order.job.model_version, order.job.idempotency_key) = (model_version, key.unwrap_or_default());
+    order.job.warnings.extend(warning);
     tensors.end()?;
     let mut faults = Fields::of(Default::default());
     http.interpret(&mut faults, &mut order);

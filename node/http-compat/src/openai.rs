@@ -29,7 +29,7 @@ use atelier_http_core::body::{Body, Field};
 use atelier_http_core::job_fields::JobFields;
 use atelier_http_core::request_bodies;
 use atelier_prompt::embed;
-use atelier_prompt::options::output_size;
+use atelier_prompt::options::{output_size, text_of};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::Drawer;
 use axum::extract::{Path, Request, State};
@@ -56,7 +56,7 @@ request_bodies! {
     ImageRequest(strict: false) {
         ..common: JobFields,
         ..format: Format,
-        /// A model version of this cluster must be active; any other name is ignored
+        /// A pool, or an active model version. Another name gets the built-in model and a warning
         model: Value = string(),
         n: u32 = range(1, IMAGES_MAX).or(1),
         /// The default is b64_json, and both if model begins with dall-e-
@@ -83,7 +83,7 @@ pub(super) fn routes() -> Vec<Route> {
             .named("createImageEdit", "Edits an input image, with an optional mask")
             .body(|| request_schema().and(Edit::json_schema()))
             .body_as("multipart/form-data", || request_schema().and(Edit::form_schema())),
-        get("/v1/models", models).named("listModels", "The image and served models").returns(
+        get("/v1/models", models).named("listModels", "The image model, served models and pools").returns(
             || {
                 record([("object", choice(&["list"])), ("data", array(model_schema()))])
                     .named("Models")
@@ -169,7 +169,7 @@ async fn draw(http: &HttpState, request: Request) -> Result<Response, Problem> {
     let begun = http.gateway.clock().now();
     let (call, mut fields, body) = HttpRequest::fields_with_pictures(http, request).await?;
     let control_image = source::picture(&mut fields, "control_image");
-    let mut asked = asked(http, &http.gateway.model_defaults().await, &mut fields, &call)?;
+    let mut asked = asked(http, &mut fields, &call).await?;
     asked.order.job.warnings.extend(ignored::edit_fields(&fields));
     ignored::report_unknown(&fields, &mut asked.order);
     fields.end()?;
@@ -191,7 +191,7 @@ async fn edits(State(http): State<HttpState>, request: Request) -> Response {
 async fn edit(http: &HttpState, request: Request) -> Result<Response, Problem> {
     let begun = http.gateway.clock().now();
     let (mut call, mut edit, mut fields, identity) = Edit::read(http, request).await?;
-    let mut asked = asked(http, &http.gateway.model_defaults().await, &mut fields, &call)?;
+    let mut asked = asked(http, &mut fields, &call).await?;
     ignored::report_unknown(&fields, &mut asked.order);
     fields.end()?;
     check_key_limits(http, &call, &asked.order, &identity).await?;
@@ -334,9 +334,8 @@ async fn run(
     Ok(response)
 }
 
-fn asked(
+async fn asked(
     http: &HttpState,
-    drawer: &Drawer,
     fields: &mut Fields,
     call: &HttpRequest,
 ) -> Result<Asked, Problem> {
@@ -353,7 +352,11 @@ fn asked(
         let message = format!("partial_images {partials}: expected 0 to {PARTIALS_MAX}");
         fields.fault("partial_images", message, "value_error");
     }
-    let ((width, height), warnings) = size::read(fields, drawer);
+    let model = sent.model.as_ref().filter(|model| !model.is_null()).map(text_of);
+    let model = model.as_deref().unwrap_or_default();
+    let is_pool = http.gateway.find_pool(&call.context(), model).await.is_some();
+    let defaults = if is_pool { Drawer::default() } else { http.gateway.model_defaults().await };
+    let ((width, height), warnings) = size::read(fields, &defaults);
     one_of(fields, "response_format", sent.response_format.as_deref(), &RESPONSE_FORMATS);
     one_of(fields, "background", sent.background.as_deref(), &BACKGROUNDS);
     let mut order = sent.common.into_request(Interface::OpenAi);
@@ -361,12 +364,18 @@ fn asked(
     (image.width, image.height, image.images) = (width, height, images);
     image.steps = sent.num_inference_steps.unwrap_or(0);
     image.loras.extend(loras(fields, "lora"));
-    let model = sent.model.as_ref().and_then(Value::as_str).unwrap_or_default();
-    job.model_version = http.gateway.pin_if_version(model);
     job.idempotency_key = call.idempotency_key()?.unwrap_or_default();
     job.warnings = warnings;
-    // vLLM-Omni's `true_cfg_scale` counts as the webui does.
-    let scale = sent.guidance_scale.or_else(|| Some(fields.float("true_cfg_scale")? - 1.0));
+    let mut scale = sent.guidance_scale;
+    if is_pool {
+        model.clone_into(&mut job.model_version);
+        order.true_cfg_scale = fields.float("true_cfg_scale").map(|scale| scale as f32);
+    } else {
+        job.model_version = http.gateway.pin_if_version(model);
+        job.warnings.extend(http.gateway.other_model_warning("model", model));
+        // vLLM-Omni's `true_cfg_scale` counts as the webui does.
+        scale = scale.or_else(|| Some(fields.float("true_cfg_scale")? - 1.0));
+    }
     order.guidance = scale.map(|scale| scale as f32);
     http.interpret_with_prompt(fields, &mut order);
     order.job.warnings.extend(ignored::options(fields));
@@ -462,13 +471,14 @@ fn told(name: &str) -> Value {
     json!({ "id": name, "object": "model", "created": 0, "owned_by": "atelier" })
 }
 
-async fn models(State(http): State<HttpState>) -> Response {
-    let data: Vec<Value> = http.gateway.model_names().iter().map(|name| told(name)).collect();
+async fn models(State(http): State<HttpState>, call: HttpRequest) -> Response {
+    let names = http.gateway.model_names_for(call.tenant());
+    let data: Vec<Value> = names.iter().map(|name| told(name)).collect();
     ok(&json!({ "object": "list", "data": data }))
 }
 
-async fn model(State(http): State<HttpState>, Path(asked): Path<String>) -> Response {
-    let names = http.gateway.model_names();
+async fn model(State(http): State<HttpState>, Path(asked): Path<String>, call: HttpRequest) -> Response {
+    let names = http.gateway.model_names_for(call.tenant());
     match names.iter().find(|name| **name == asked) {
         Some(name) => ok(&told(name)),
         None => {

@@ -109,7 +109,7 @@ impl Format {
         if self == Format::Png {
             return Ok(text.map_or_else(|| png.clone(), |text| embed::in_png(&png, text)));
         }
-        let exif = text.map(embed::as_exif);
+        let exif = text.filter(|text| !text.is_empty()).map(embed::as_exif);
         let written = http.gateway.rewritten(move || {
             let picture = input_images::read(&png)?;
             Ok(match self {

@@ -51,7 +51,8 @@ request_bodies! {
         tenant: String,
         /// Time limit of one attempt. 0: the cluster's setting
         max_runtime_s: u32,
-        /// A version's name, id or label. The job runs on that version, or is refused or cancelled
+        /// A version's name, id or label. The job runs on that version, or is refused or cancelled.
+        /// Or the name of an openai-images pool
         model_version: String,
         /// Responds when the job has ended
         wait: bool = boolean().or(false),
@@ -120,6 +121,9 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     let mut sent = JobRequest::read(&mut fields);
     let (given, control_image) = (std::mem::take(&mut sent.source), sent.control_image.take());
     let waits = sent.wait.unwrap_or(false);
+    // The prompt of a pool's job is not interpreted, so this node must know the pool by now.
+    let model = sent.model_version.as_deref().unwrap_or_default();
+    http.gateway.find_pool(&call.context(), model).await;
     let mut order = generate_request(&http, sent, &mut fields);
     // A proxy gives each of a client's retries a new request id, which would conflict with the job's id.
     let key = if order.job.job_id.is_empty() { call.key(&body) } else { call.idempotency_key() };

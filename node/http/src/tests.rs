@@ -16,6 +16,7 @@ mod models;
 mod native;
 mod openai;
 mod openai_fields;
+mod pool_images;
 mod queries;
 mod regions;
 mod remote_waiters;

@@ -16,9 +16,9 @@ pub fn size_of(png: &[u8]) -> Option<(u32, u32)> {
     Some((number(16)?, number(20)?))
 }
 
-/// Inserts a text after a PNG's header. Other data is returned unchanged.
+/// Inserts a text after a PNG's header. Without a text, or for other data, nothing changes.
 pub fn in_png(png: &Bytes, text: &str) -> Bytes {
-    if size_of(png).is_none() {
+    if text.is_empty() || size_of(png).is_none() {
         return png.clone();
     }
     let chunk = chunk(text);

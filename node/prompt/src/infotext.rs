@@ -21,9 +21,11 @@ pub const BYTES_MAX: usize = 256 * 1024;
 /// Precedes the negative prompt.
 const NEGATIVE: &str = "\nNegative prompt:";
 
-/// Returns the text for image `index` of a job.
+/// Returns the text for image `index` of a job. It is empty for a pool's job, whose server chose
+/// the sampler and the defaults.
 pub fn of_image(job: &wire::Job, index: u32, png: &[u8]) -> String {
-    let Some(wire::job::Parameters::TextToImage(parameters)) = &job.parameters else {
+    let parameters = job.parameters.as_ref().filter(|_| job.pool.is_empty());
+    let Some(wire::job::Parameters::TextToImage(parameters)) = parameters else {
         return String::new();
     };
     let first = (parameters.width, parameters.height);

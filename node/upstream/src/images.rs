@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 const IMAGE_BYTES_MAX: usize = 48 * 1024 * 1024;
 /// The least pause before an overloaded server is asked again.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// How long a job waits for an overloaded server. Then it returns to the queue, and uses no attempt.
+/// How long a job waits for an overloaded server. It then returns to the queue, using no attempt.
 const OVERLOADED_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) struct Images {

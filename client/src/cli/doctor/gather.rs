@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use atelier_client::{
-    Answer, Client, Error, FLEET_LEVEL, MODEL_REGISTRY_LEVEL, NodeId, REGIONS_LEVEL, Status, Survey,
+    Answer, Client, Error, FLEET_LEVEL, MODEL_REGISTRY_LEVEL, NodeId, POOLS_LEVEL, REGIONS_LEVEL, Status, Survey,
 };
 use atelier_health::{Facts, Visit, text, warning};
 use atelier_proto::client::v1::{
@@ -64,6 +64,10 @@ pub(super) async fn facts(context: &Context, survey: &Survey, source: &Source<'_
         wire::QueueStatsReply { paused: source.status.paused, ..queue.unwrap_or_default() };
     let history = read!(client, AtelierClient.settings_history, wire::SettingsHistoryRequest {});
     facts.history = provided(facts.queue.paused, history).await.unwrap_or_default().versions;
+    let settings = read!(client, AtelierClient.get_settings, wire::GetSettingsRequest {});
+    let lists = provided(level >= POOLS_LEVEL, settings).await.unwrap_or_default().lists;
+    let comfy_pool = lists.into_iter().find(|list| list.key == "comfy.pool");
+    facts.comfy_pool = comfy_pool.and_then(|mut list| list.items.pop());
     facts.keys = keys(client).await;
     let visits = places(survey).into_iter().map(|place| visit(context, survey, source, place));
     facts.visits = join_all(visits).await;

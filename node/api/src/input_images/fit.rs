@@ -40,11 +40,22 @@ impl Gateway {
             return Ok(Vec::new());
         }
         level_needed(&self.view().state, features::INPUT_IMAGES, errors::input_images_need_level)?;
-        let Some(source) = &mut asked.source else { return Ok(Vec::new()) };
         let steps = match asked.steps {
-            0 => self.model_defaults().await.steps,
+            0 if asked.source.is_some() => self.model_defaults().await.steps,
             steps => steps,
         };
+        self.fit_source(context, uploader, asked, steps).await
+    }
+
+    /// As [`Gateway::fit`], for so many steps of the built-in model; 0 for any other.
+    pub(crate) async fn fit_source(
+        &self,
+        context: &RequestContext,
+        uploader: &Uploader,
+        asked: &mut wire::TextToImage,
+        steps: u32,
+    ) -> Result<Vec<wire::Warning>, Status> {
+        let Some(source) = &mut asked.source else { return Ok(Vec::new()) };
         let _turn = self.turn().await?;
         let image = self.fetch_input(context, "source.image", &source.image).await?;
         let mask = match source.mask.as_str() {

@@ -21,7 +21,7 @@ const LORA_EXTENSIONS: [&str; 4] = ["safetensors", "sft", "ckpt", "pt"];
 pub type FieldFault = (&'static str, Message);
 
 impl Gateway {
-    /// Interprets a request in place; doing so again changes nothing.
+    /// Interprets a request in place; doing so again changes nothing. A pool's is left alone.
     ///
     /// Submitting does this too. A transport calls it earlier to report a fault with its others.
     ///
@@ -29,7 +29,7 @@ impl Gateway {
     /// For unreadable prompt syntax, a prompt that is too long, far too many LoRAs, and a negative
     /// prompt without guidance.
     pub fn interpret(&self, request: &mut GenerateRequest) -> Result<(), FieldFault> {
-        if request.sent.is_some() {
+        if request.sent.is_some() || self.pool_named(&request.job.model_version).is_some() {
             return Ok(());
         }
         request.sent = Some((request.image.prompt.clone(), request.negative_prompt.clone()));

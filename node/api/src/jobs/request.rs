@@ -35,6 +35,8 @@ pub struct GenerateRequest {
     pub image: wire::TextToImage,
     /// 0 is none; `None` is the model's default.
     pub guidance: Option<f32>,
+    /// Is forwarded to a pool. For the built-in model, an interface converts it to `guidance`.
+    pub true_cfg_scale: Option<f32>,
     /// What the images should not contain.
     pub negative_prompt: String,
     /// The options of the job, without parameters.
@@ -52,6 +54,7 @@ impl GenerateRequest {
         GenerateRequest {
             image: wire::TextToImage { prompt, images: 1, ..Default::default() },
             guidance: None,
+            true_cfg_scale: None,
             negative_prompt: String::new(),
             job: wire::SubmitRequest { random_seed: true, ..Default::default() },
             interface,
@@ -69,7 +72,7 @@ impl GenerateRequest {
         let (guidance, negative_prompt) =
             image.guidance.take().map(|it| (it.scale, it.negative_prompt)).unzip();
         let (negative_prompt, interface) = (negative_prompt.unwrap_or_default(), Interface::Grpc);
-        Ok(Self { image, guidance, negative_prompt, job, interface, sent: None })
+        Ok(Self { image, guidance, true_cfg_scale: None, negative_prompt, job, interface, sent: None })
     }
 
     /// Sets the first image's seed; `None` lets the node choose.

@@ -27,6 +27,10 @@ impl Gateway {
         if request.job.keep {
             self.check_can_keep(&state)?;
         }
+        if let Some(accepted) = self.route_to_pool(&state, context, &request.job)? {
+            drop(state);
+            return Box::pin(self.resolve_for_pool(context, request, accepted)).await;
+        }
         let mut uploader = Uploader { tenant: request.job.tenant.clone(), accepted: Vec::new() };
         match retry::first_job(&state, context, &request.job)? {
             Some(first) => {

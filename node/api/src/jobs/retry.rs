@@ -23,15 +23,29 @@ pub(super) struct First<'a> {
     pub(super) spec: JobSpec,
 }
 
-/// Finds a request's job as the state does: by its id, or else by its tenant and idempotency key.
+/// As [`accepted_job`], with its parameters.
 ///
 /// # Errors
-/// ALREADY_EXISTS if the caller may not see that job, or it is not an image job.
+/// Also ALREADY_EXISTS if it is not a job of the image queue.
 pub(super) fn first_job<'a>(
     state: &'a State,
     context: &RequestContext,
     request: &wire::SubmitRequest,
 ) -> Result<Option<First<'a>>, Status> {
+    let Some(job) = accepted_job(state, context, request)? else { return Ok(None) };
+    let spec = JobSpec::decode(&job.submit.kind, &job.submit.parameters);
+    Ok(Some(First { job, spec: spec.map_err(|_| conflict(job))? }))
+}
+
+/// Finds a request's job as the state does: by its id, or else by its tenant and idempotency key.
+///
+/// # Errors
+/// ALREADY_EXISTS if the caller may not see that job.
+pub(super) fn accepted_job<'a>(
+    state: &'a State,
+    context: &RequestContext,
+    request: &wire::SubmitRequest,
+) -> Result<Option<&'a Job>, Status> {
     let key = or_default(&*request.idempotency_key, &context.idempotency_key);
     let by_id = request.job_id.parse().ok().and_then(|id| state.job(id));
     let Some(job) = by_id.or_else(|| state.job(state.key_owner(&request.tenant, key)?)) else {
@@ -41,8 +55,7 @@ pub(super) fn first_job<'a>(
     if !context.principal.identity.sees(&job.submit.tenant) {
         return Err(conflict(job));
     }
-    let spec = JobSpec::decode(&job.submit.kind, &job.submit.parameters);
-    Ok(Some(First { job, spec: spec.map_err(|_| conflict(job))? }))
+    Ok(Some(job))
 }
 
 impl Gateway {

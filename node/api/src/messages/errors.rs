@@ -11,6 +11,17 @@ crate::message_catalog! {
     pub(crate) negative_prompt_needs_guidance() =
         "negative_prompt: needs guidance, which is off; leave out the negative prompt, or for a \
          model that is not distilled, set guidance";
+    pub pool_runs_workflows(pool) =
+        "\"{pool}\" is a ComfyUI pool, which runs only workflows; send one with `atelier workflow \
+         run` or POST /api/v1/workflows";
+    pub pool_needs_other_api(pool) =
+        "\"{pool}\" is a pool, which this API cannot use; name it as the model of \
+         /v1/images/generations, or as the model_version of /api/v1/jobs";
+    pub(crate) pool_field_unsupported(field, pool) =
+        "{field}: the pool \"{pool}\" cannot apply this; leave it out, or use the built-in model";
+    pub(crate) pool_scale_out_of_range(field, value, max) = "{field} {value}: expected 0 to {max}";
+    pub(crate) pool_size_incomplete() =
+        "a pool needs both width and height, or neither for the server's default size";
     pub(crate) job_still_running(job, seconds) =
         "job {job} has not ended within {seconds} s and continues: GET /api/v1/jobs/{job}";
     pub(crate) key_cancelled_too_often(count) =

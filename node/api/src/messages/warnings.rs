@@ -29,6 +29,16 @@ crate::message_catalog! {
     pub(crate) workflow_option_ignored(field) =
         "{field} was ignored: a workflow takes its models, prompts and seeds from its graph";
 
+    // Warnings about models and pools.
+    pub(crate) model_replaced(name) =
+        "the model \"{name}\" is not an image model of this cluster, so the built-in one was used; \
+         GET /v1/models lists the names";
+    pub(crate) pool_field_ignored(field) =
+        "{field} was ignored: it is not sent to a pool's servers";
+    pub(crate) pool_prompt_uninterpreted() =
+        "the pool's server gets the text as it is: weights, LoRA tags and other prompt syntax are \
+         not interpreted here";
+
     // Warnings about prompts and options.
     pub(crate) field_unknown(field) = "{field} was ignored: it is not supported, or another field overrides it";
     pub(crate) guidance_on_distilled_model() =

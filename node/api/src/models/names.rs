@@ -1,11 +1,13 @@
-//! Reads the names by which each API's clients select a model version, and tells them from the
-//! names of other products' models.
+//! Reads the names by which each API's clients select a model version or a pool, and tells them
+//! from the names of other products' models.
 
-use crate::Gateway;
+use crate::messages::{warning, warnings};
+use crate::{Gateway, RequestContext};
 use atelier_engine::port::EngineState;
 use atelier_prompt::label::{BASE, DISTILLED, name_of};
 use atelier_proto::client::v1 as wire;
 use atelier_state::NodeId;
+use atelier_state::pools::{Protocol, is_pool_name};
 use std::collections::BTreeMap;
 
 /// The fewest digits of an id that name a version.
@@ -48,10 +50,63 @@ impl Gateway {
         names.concat().into_iter().filter(|name| !name.is_empty()).collect()
     }
 
-    /// Returns the label of the version that ran a job, or will run it.
+    /// As [`Gateway::model_names`], with the `openai-images` pools that admit a tenant.
+    pub fn model_names_for(&self, tenant: &str) -> Vec<String> {
+        let (mut names, state) = (self.model_names(), self.view().state);
+        for (name, _) in state.pools() {
+            let is_usable = self.pool_named(name) == Some(Protocol::OpenAiImages);
+            if is_usable && state.pool_admits(name, tenant) && !names.iter().any(|it| it == name) {
+                names.push(name.to_owned());
+            }
+        }
+        names
+    }
+
+    /// Returns the protocol of the pool that a model's name selects.
+    ///
+    /// A version of exactly this name comes first. So does the active family before a ComfyUI pool,
+    /// which could only refuse the request.
+    pub fn pool_named(&self, name: &str) -> Option<Protocol> {
+        let state = self.view().state;
+        let protocol = state.pool(name)?.protocol;
+        let is_taken = state.registry().versions.iter().any(|version| version.name == name)
+            || protocol == Protocol::ComfyUi && name == self.model_name();
+        (!is_taken).then_some(protocol)
+    }
+
+    /// As [`Gateway::pool_named`], but first catches up with the leader if this node does not know
+    /// the name. Without a leader, the job's proposal reports the failure.
+    pub async fn find_pool(&self, context: &RequestContext, name: &str) -> Option<Protocol> {
+        if is_pool_name(name) && self.pool_named(name).is_none() && !self.is_built_in(name) {
+            let _ = context.run(Box::pin(self.freshen(context))).await;
+        }
+        self.pool_named(name)
+    }
+
+    /// Returns the warning for a request that names another model, and gets the built-in one.
+    pub fn other_model_warning(&self, field: &str, name: &str) -> Option<wire::Warning> {
+        let is_other = !name.is_empty() && !self.is_built_in(name);
+        is_other.then(|| warning(field, warnings::model_replaced(name.escape_debug())))
+    }
+
+    /// Whether a name is that of a version, or of the active family, also as a hub's id. Until a
+    /// node has loaded a model, either family may become the active one.
+    fn is_built_in(&self, name: &str) -> bool {
+        let last = name.rsplit('/').next().unwrap_or(name);
+        let is_family = match self.model_name().as_str() {
+            "" => FAMILIES.iter().any(|family| family.eq_ignore_ascii_case(last)),
+            family => family.eq_ignore_ascii_case(last),
+        };
+        is_family || !self.pin_if_version(name).is_empty()
+    }
+
+    /// Returns the label of the version that ran a job, or will run it, or the name of its pool.
     ///
     /// A job that ran below feature level 6 does not record it, and gets its worker's current one.
     pub fn model_of(&self, job: &wire::Job) -> String {
+        if !job.pool.is_empty() {
+            return job.pool.clone();
+        }
         if !job.model.is_empty() {
             return job.model.clone();
         }
@@ -93,9 +148,10 @@ impl Gateway {
         })
     }
 
-    /// Returns `SubmitRequest.model_version` for a request that names a version.
+    /// Returns `SubmitRequest.model_version` for a request that names a version or a pool.
     pub fn version_named(&self, text: &str) -> String {
-        self.served_version(text).unwrap_or_else(|| text.to_owned())
+        let version = self.served_version(text).filter(|_| self.pool_named(text).is_none());
+        version.unwrap_or_else(|| text.to_owned())
     }
 
     /// As [`Gateway::version_named`], for a field that may also hold any other name, such as `dall-e-3`.

@@ -24,7 +24,7 @@ const SAMPLE_JOBS_MAX: usize = 2_000;
 /// are replaced than are needed, so that a fault on every new machine cannot rent without end.
 const REPLACED_WORKERS_MIN: u64 = 3;
 
-/// Returns the image queue's signal at a wall clock time. Only the caller knows whether it is stale.
+/// Returns the image queue's signal at a wall clock time. Only the caller knows if it is stale.
 pub fn at(state: &State, now_ms: u64) -> wire::Scaling {
     signal(state, None, image_backlog_s(state), now_ms)
 }

@@ -5,7 +5,7 @@
 use super::tensors::{Tensors, bytes_tensor};
 use super::{
     Drawn, EXTENSIONS, Form, INPUTS, OUTPUTS, SERVER, Wanted, apply_parameters, check, drawn,
-    order, seeds_of, version_of, versions_of, warnings_parameter,
+    order, seeds_of, select, version_of, versions_of, warnings_parameter,
 };
 use crate::HttpState;
 use crate::error::Problem;
@@ -57,12 +57,12 @@ impl Inference {
         let (metadata, mut extensions, request) = request.into_parts();
         extensions.insert(http.gateway.authenticator().or_unchecked(extensions.get()));
         let call = HttpRequest::of(metadata.into_headers(), &extensions, open);
-        let model_version = check(http, &request.model_name, named(&request.model_version))?;
+        let selected = select(http, &call, &request.model_name, named(&request.model_version)).await?;
         let key = call.key(&request.encode_to_vec())?;
         let named = request.outputs.iter().map(|output| (output.name.as_str(), Form::Plain));
         let wanted = Wanted::of(&named.collect::<Vec<_>>(), Form::Plain)?;
         let tensors = Tensors::of_message(&request)?;
-        let mut order = order(http, tensors, model_version, key)?;
+        let mut order = order(http, tensors, selected, key)?;
         let parameters = request.parameters.iter().map(|(name, it)| (name.clone(), to_json(it)));
         apply_parameters(http, &call, parameters.collect(), &mut order).await?;
         let Drawn { job, pictures, accepted } = drawn(http, &call, order).await?;

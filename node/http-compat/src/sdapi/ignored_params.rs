@@ -80,6 +80,9 @@ pub(super) fn warnings(http: &HttpState, fields: &mut Fields) -> Vec<wire::Warni
         let message = messages::checkpoint_replaced(model, http.gateway.model_name());
         warnings.push(warning("sd_model_checkpoint", message));
     }
+    if http.gateway.active_model().is_empty() {
+        warnings.extend(http.gateway.other_model_warning("sd_model_checkpoint", model));
+    }
     let is_applied = |name: &&str| *name == "randn_source" && sampling::sets_torch_noise(fields);
     let ignored = settings(http, overridden).map(String::as_str);
     let ignored: Vec<_> = ignored.filter(|name| !is_applied(name)).collect();

@@ -12,6 +12,8 @@ use atelier_api::warning;
 use atelier_prompt::label::hash_of;
 use atelier_prompt::options::{Choice, SAMPLERS, SCHEDULERS};
 use atelier_proto::client::v1 as wire;
+use atelier_api::messages::{pool_needs_other_api, pool_runs_workflows};
+use atelier_state::pools::Protocol;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use serde_json::{Value, json};
@@ -125,6 +127,17 @@ pub(super) fn is_ours(http: &HttpState, asked: &str) -> bool {
 pub(super) fn checkpoint(fields: &Fields) -> &str {
     let settings = fields.value("override_settings");
     settings.and_then(|settings| settings["sd_model_checkpoint"].as_str()).unwrap_or_default()
+}
+
+/// Refuses a checkpoint that is a pool's name, unless the built-in model has that name too.
+pub(super) fn refuse_pool(http: &HttpState, fields: &mut Fields) {
+    let name = checkpoint(fields);
+    let message = match http.gateway.pool_named(name) {
+        Some(Protocol::ComfyUi) => pool_runs_workflows(name),
+        Some(_) if name != http.gateway.model_name() => pool_needs_other_api(name),
+        _ => return,
+    };
+    fields.fault("override_settings", message.to_string(), "value_error");
 }
 
 /// Changes nothing: refuses another model, and warns about other settings that differ.

@@ -72,6 +72,7 @@ pub(super) fn schema() -> Schema {
 impl Params {
     /// Reads a request whose images have been taken out of `fields`.
     pub(super) fn read(http: &HttpState, reused: &Reused, fields: &mut Fields) -> Params {
+        metadata::refuse_pool(http, fields);
         let mut warnings = ignored_params::warnings(http, fields);
         let batch_size = fields.small("batch_size").unwrap_or(1).max(1);
         let images = batch_size.saturating_mul(fields.small("n_iter").unwrap_or(1).max(1));

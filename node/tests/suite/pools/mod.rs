@@ -4,6 +4,7 @@
 mod clients;
 mod crashes;
 mod faults;
+mod openai_images;
 mod workflows;
 
 use atelier_testing::comfyui::workflows::{self as graphs, Fault};

@@ -21,6 +21,9 @@ const summaries = new Map(
     upscale_stretches: "放大改变了图片的宽高比",
     workflow_credential_removed: "已从工作流中移除凭据",
     workflow_option_ignored: "已忽略不适用于工作流的选项",
+    model_replaced: "没有所请求的模型，已使用内置模型",
+    pool_field_ignored: "已忽略池不支持的字段",
+    pool_size_changed: "服务器返回的尺寸与请求的不同",
     warnings_omitted: "其余警告已省略",
   }),
 );

@@ -6,6 +6,13 @@ export const errors: Record<string, string> = {
   extra_args_invalid: "{field}：<sd_cpp_extra_args> 中应为 JSON 对象（{reason}）",
   negative_prompt_needs_guidance:
     "negative_prompt：需要引导，而引导已关闭；请去掉反向提示词，或对非蒸馏模型设置引导",
+  pool_runs_workflows:
+    "“{pool}”是 ComfyUI 池，只运行工作流；请用 `atelier workflow run` 或 POST /api/v1/workflows 提交",
+  pool_needs_other_api:
+    "“{pool}”是一个池，此 API 无法使用；请把它用作 /v1/images/generations 的 model，或 /api/v1/jobs 的 model_version",
+  pool_field_unsupported: "{field}：池“{pool}”无法应用该选项；请去掉它，或使用内置模型",
+  pool_scale_out_of_range: "{field} {value}：应在 0 到 {max} 之间",
+  pool_size_incomplete: "池要求同时指定 width 和 height，或都不指定以使用服务器的默认尺寸",
   job_still_running: "任务 {job} 在 {seconds} 秒内没有结束，仍在继续",
   key_cancelled_too_often:
     "使用此幂等键的 {count} 个任务都因客户端断开而取消；请换一个键并延长超时",

@@ -31,4 +31,7 @@ export const warnings: Record<string, string> = {
     "已从 extra_data 中移除 {field}，以免它进入备份；需要它的节点将会失败",
   workflow_option_ignored: "已忽略 {field}：工作流的模型、提示词和种子由其节点图决定",
   lora_repeated: "LoRA {name} 出现了多次，其权重会相加",
+  model_replaced: "“{name}”不是此集群的图像模型，已使用内置模型；GET /v1/models 会列出可用名称",
+  pool_field_ignored: "已忽略 {field}：它不会发送给池的服务器",
+  pool_prompt_uninterpreted: "池的服务器收到的是原样文本：此处不解析权重、LoRA 标签等提示词语法",
 };
