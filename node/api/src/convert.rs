@@ -463,7 +463,9 @@ pub(crate) fn member(
         leases: state.leases_of(node).count() as u32,
         engine: known.map_or_else(String::new, |n| n.class.clone()),
         model: known
-            .filter(|n| n.serves.is_none() || pool.is_some_and(|it| it.protocol == Protocol::OpenAiImages))
+            .filter(|n| {
+                n.serves.is_none() || pool.is_some_and(|it| it.protocol == Protocol::OpenAiImages)
+            })
             .map_or_else(String::new, |n| n.model.to_string()),
         matched_index: opinion.matched,
         witness: known.is_some_and(|n| n.witness),

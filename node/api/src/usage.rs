@@ -19,37 +19,33 @@ use tonic::{Code, Status};
 const SINCE_DEFAULT: &str = "30d";
 
 impl Gateway {
-    /// Returns the image queue's scaling signal from this node's state, which is stale without a
-    /// leader.
+    /// Returns the scaling signal from this node's state, which is stale without a leader.
     pub async fn read_scaling(&self, context: &RequestContext) -> Result<wire::Scaling, Status> {
-        self.read_scaling_of(context, "").await
+        self.measured(context, "GetScaling", self.scaling_of(None)).await
     }
 
-    /// As [`Gateway::read_scaling`], for a pool unless its name is empty.
+    /// As [`Gateway::read_scaling`], for a pool. The transport records the metrics.
     ///
     /// # Errors
     /// NOT_FOUND if this node knows no such pool.
-    pub async fn read_scaling_of(
-        &self,
-        context: &RequestContext,
-        pool: &str,
-    ) -> Result<wire::Scaling, Status> {
+    pub async fn pool_scaling(&self, pool: &str) -> Result<wire::Scaling, Status> {
+        self.scaling_of(Some(pool.to_owned())).await
+    }
+
+    async fn scaling_of(&self, pool: Option<String>) -> Result<wire::Scaling, Status> {
         let (state, clock, raft) = (self.view().state, &self.parts.clock, self.raft_status());
         // An older leader does not report how far it has applied.
         let stale = match state.features() >= features::WORKER_CLIENTS {
             true => !self.parts.leader.liveness.is_current(clock.now()),
             false => !(raft.is_led() && raft.follows_closely()),
         };
-        let (now_ms, name) = (clock.wall_ms(), pool.to_owned());
-        let signal = move || match name.as_str() {
-            "" => Some(scaling::at(&state, now_ms)),
-            name => scaling::of_pool(&state, name, now_ms),
+        let now_ms = clock.wall_ms();
+        let signal = move || match pool {
+            None => Ok(scaling::at(&state, now_ms)),
+            Some(pool) => scaling::of_pool(&state, &pool, now_ms)
+                .ok_or_else(|| refused_by_pool(PoolRefusal::Unknown, &pool, "")),
         };
-        let read = async {
-            let unknown = || refused_by_pool(PoolRefusal::Unknown, pool, "");
-            Ok(wire::Scaling { stale, ..beside(signal).await?.ok_or_else(unknown)? })
-        };
-        self.measured(context, "GetScaling", read).await
+        Ok(wire::Scaling { stale, ..beside(signal).await?? })
     }
 
     /// Lists the usage that the caller may see.

@@ -72,7 +72,9 @@ fn models(facts: &Facts, pool: &Pool) -> Option<Finding> {
 fn default_pool(facts: &Facts) -> Option<Finding> {
     let name = facts.comfy_pool.as_ref()?;
     let exists = facts.queue.pools.iter().any(|it| it.name == *name && it.protocol == COMFYUI);
-    (!exists).then(|| warning(text::check_pool(), text::comfy_pool_unknown(name), text::fix_comfy_pool()))
+    (!exists).then(|| {
+        warning(text::check_pool(), text::comfy_pool_unknown(name), text::fix_comfy_pool())
+    })
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 use crate::facts::Roles;
 use crate::quorum::Electorate;
 use crate::{
-    Facts, access, fleet, layout, models, pools, queue, region_names, regions, text, visits, warning,
-    workers,
+    Facts, access, fleet, layout, models, pools, queue, region_names, regions, text, visits,
+    warning, workers,
 };
 use atelier_proto::client::v1::{Finding, Member};
 

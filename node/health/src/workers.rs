@@ -64,7 +64,8 @@ fn unfit(facts: &Facts) -> Option<Finding> {
     let level = if jobs_wait && !fleet::has_usable_worker(facts) { Fail } else { Warn };
     summarise(facts, (level, text::fix_workers_unfit()), text::workers_unfit, |it, report| {
         let is_unfit = report.engine == "unfit" || report.unfit_engines > 0;
-        (is_unfit && !pools::has_member(facts, it)).then(|| text::worker_fault(it.node, host(it), &report.detail))
+        (is_unfit && !pools::has_member(facts, it))
+            .then(|| text::worker_fault(it.node, host(it), &report.detail))
     })
 }
 

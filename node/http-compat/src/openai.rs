@@ -83,12 +83,12 @@ pub(super) fn routes() -> Vec<Route> {
             .named("createImageEdit", "Edits an input image, with an optional mask")
             .body(|| request_schema().and(Edit::json_schema()))
             .body_as("multipart/form-data", || request_schema().and(Edit::form_schema())),
-        get("/v1/models", models).named("listModels", "The image model, served models and pools").returns(
-            || {
+        get("/v1/models", models)
+            .named("listModels", "The image model, served models and pools")
+            .returns(|| {
                 record([("object", choice(&["list"])), ("data", array(model_schema()))])
                     .named("Models")
-            },
-        ),
+            }),
         get("/v1/models/{model}", model).named("getModel", "One model").returns(model_schema),
     ]
 }
@@ -477,7 +477,11 @@ async fn models(State(http): State<HttpState>, call: HttpRequest) -> Response {
     ok(&json!({ "object": "list", "data": data }))
 }
 
-async fn model(State(http): State<HttpState>, Path(asked): Path<String>, call: HttpRequest) -> Response {
+async fn model(
+    State(http): State<HttpState>,
+    Path(asked): Path<String>,
+    call: HttpRequest,
+) -> Response {
     let names = http.gateway.model_names_for(call.tenant());
     match names.iter().find(|name| **name == asked) {
         Some(name) => ok(&told(name)),

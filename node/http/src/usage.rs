@@ -52,5 +52,9 @@ async fn scaling(
     query: Query,
 ) -> Result<Response, Problem> {
     let pool = query.get("pool").unwrap_or_default();
-    Ok(ok(&Scaling::new(&http.gateway.read_scaling_of(&call.context(), pool).await?)))
+    let signal = match pool {
+        "" => http.gateway.read_scaling(&call.context()).await?,
+        pool => http.gateway.pool_scaling(pool).await?,
+    };
+    Ok(ok(&Scaling::new(&signal, pool)))
 }

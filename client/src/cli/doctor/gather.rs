@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use atelier_client::{
-    Answer, Client, Error, FLEET_LEVEL, MODEL_REGISTRY_LEVEL, NodeId, POOLS_LEVEL, REGIONS_LEVEL, Status, Survey,
+    Answer, Client, Error, FLEET_LEVEL, MODEL_REGISTRY_LEVEL, NodeId, POOLS_LEVEL, REGIONS_LEVEL,
+    Status, Survey,
 };
 use atelier_health::{Facts, Visit, text, warning};
 use atelier_proto::client::v1::{

@@ -12,8 +12,7 @@ impl Fleet for Gateway {
         &self,
         request: Request<wire::GetScalingRequest>,
     ) -> Result<Response<wire::Scaling>, Status> {
-        let (context, pool) = (self.context_of(&request), &request.get_ref().pool);
-        self.read_scaling_of(&context, pool).await.map(Response::new)
+        self.read_scaling(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn get_usage(

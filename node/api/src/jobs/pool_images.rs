@@ -84,7 +84,8 @@ impl Gateway {
 
         let pool = std::mem::take(&mut job.model_version);
         // The scale is checked already, and the shared validation would refuse 0.
-        image.guidance = Some(wire::Guidance { scale: 1.0, negative_prompt: negative_prompt.clone() });
+        image.guidance =
+            Some(wire::Guidance { scale: 1.0, negative_prompt: negative_prompt.clone() });
         let parameters = Some(Parameters::TextToImage(image.clone()));
         let new = convert::new_job(wire::SubmitRequest { parameters, ..job }, context)?;
         let guidance = wire::Guidance { scale: guidance_scale.unwrap_or(0.0), negative_prompt };
@@ -106,7 +107,9 @@ fn faults(request: &GenerateRequest) -> Vec<Message> {
     let unsupported = unsupported.into_iter().filter(|(_, is_set)| *is_set);
     let mut faults =
         Vec::from_iter(unsupported.map(|(field, _)| errors::pool_field_unsupported(field, pool)));
-    for (field, scale) in [("guidance", request.guidance), ("true_cfg_scale", request.true_cfg_scale)] {
+    for (field, scale) in
+        [("guidance", request.guidance), ("true_cfg_scale", request.true_cfg_scale)]
+    {
         // Also rejects NaN.
         let invalid = scale.filter(|scale| !(0.0..=GUIDANCE_MAX).contains(scale));
         faults.extend(invalid.map(|it| errors::pool_scale_out_of_range(field, it, GUIDANCE_MAX)));

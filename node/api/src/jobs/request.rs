@@ -72,7 +72,15 @@ impl GenerateRequest {
         let (guidance, negative_prompt) =
             image.guidance.take().map(|it| (it.scale, it.negative_prompt)).unzip();
         let (negative_prompt, interface) = (negative_prompt.unwrap_or_default(), Interface::Grpc);
-        Ok(Self { image, guidance, true_cfg_scale: None, negative_prompt, job, interface, sent: None })
+        Ok(Self {
+            image,
+            guidance,
+            true_cfg_scale: None,
+            negative_prompt,
+            job,
+            interface,
+            sent: None,
+        })
     }
 
     /// Sets the first image's seed; `None` lets the node choose.

@@ -204,7 +204,8 @@ fn with_pools() -> String {
     use atelier_state::pools::{PoolChange, Protocol};
     use atelier_state::{Cancel, Command, JobId, RaiseFeatures, Submit};
     let (mut state, raft, protocol) = (State::new(), RaftStatus::default(), Protocol::OpenAiImages);
-    let add = |name: &str| Command::pools(PoolChange::Add(name.into(), protocol, Default::default()));
+    let add =
+        |name: &str| Command::pools(PoolChange::Add(name.into(), protocol, Default::default()));
     let submit = |id| {
         let submit = Submit::new(JobId(id), protocol.kind(), Default::default());
         Command::Submit(Submit { queue: Some("fast".into()), ..submit })
@@ -345,7 +346,8 @@ fn a_node_that_is_not_current_omits_the_scaling_signal() {
 fn series_names() -> BTreeSet<String> {
     // The second has samples only on a leader that lacks copies; a test with processes checks it.
     let mut names = BTreeSet::from(["up", "atelier_inventory_at_risk"].map(str::to_owned));
-    let texts = [complete(), with_served_models(), with_pools(), with_usage(), with_workers(3, true)];
+    let texts =
+        [complete(), with_served_models(), with_pools(), with_usage(), with_workers(3, true)];
     for (family, kind) in texts.iter().flat_map(|text| families(text)) {
         let suffixes: &[&str] = match kind.as_str() {
             "counter" => &["_total"],

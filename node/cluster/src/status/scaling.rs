@@ -66,7 +66,6 @@ fn signal(state: &State, pool: Option<&str>, backlog_s: Option<f64>, now_ms: u64
         stale: false,
         oldest_wait_s,
         unusable_workers: workers.unusable.len() as u64,
-        pool: pool.unwrap_or_default().to_owned(),
     }
 }
 
@@ -128,7 +127,11 @@ fn oldest_wait_s(state: &State, pool: Option<&str>, now_ms: u64) -> u64 {
     let oldest_ms = match counts.delayed {
         _ if state.paused() || counts.queued == 0 => None,
         0 => Some(counts.oldest_ms),
-        _ => state.queued_in(pool).take(SAMPLE_JOBS_MAX).map(|(_, job)| job.submit.submitted_ms).min(),
+        _ => state
+            .queued_in(pool)
+            .take(SAMPLE_JOBS_MAX)
+            .map(|(_, job)| job.submit.submitted_ms)
+            .min(),
     };
     oldest_ms.map_or(0, |oldest_ms| now_ms.saturating_sub(oldest_ms) / 1_000)
 }
@@ -152,7 +155,8 @@ fn backlog(state: &State, pool: Option<&str>, size: impl Fn(&Job) -> f64) -> f64
     let waiting = state.queued_in(pool).map(|(_, job)| job).chain(delayed.take(counts.delayed));
     let sample: Vec<f64> = waiting.take(SAMPLE_JOBS_MAX).map(&size).collect();
     let share = sample.len().max(1) as f64 / counts.queued.max(1) as f64;
-    let total = sample.iter().sum::<f64>() / share + running.take(counts.leased).map(&size).sum::<f64>();
+    let total =
+        sample.iter().sum::<f64>() / share + running.take(counts.leased).map(&size).sum::<f64>();
     // The sum of no numbers is negative zero.
     total.abs()
 }

@@ -57,7 +57,8 @@ impl Inference {
         let (metadata, mut extensions, request) = request.into_parts();
         extensions.insert(http.gateway.authenticator().or_unchecked(extensions.get()));
         let call = HttpRequest::of(metadata.into_headers(), &extensions, open);
-        let selected = select(http, &call, &request.model_name, named(&request.model_version)).await?;
+        let selected =
+            select(http, &call, &request.model_name, named(&request.model_version)).await?;
         let key = call.key(&request.encode_to_vec())?;
         let named = request.outputs.iter().map(|output| (output.name.as_str(), Form::Plain));
         let wanted = Wanted::of(&named.collect::<Vec<_>>(), Form::Plain)?;

@@ -46,7 +46,8 @@ impl Door {
             let png = crate::png_of_tests(32, 16);
             let (bytes, media_type) = (png.len() as u64, "image/png".to_owned());
             let digest = self.gateway.artifact_store().put(png).await.expect("it is stored");
-            let artifacts = vec![ArtifactRef { digest, bytes, media_type, holders: vec![NodeId(1)] }];
+            let artifacts =
+                vec![ArtifactRef { digest, bytes, media_type, holders: vec![NodeId(1)] }];
             let (job, warnings) = (submit.job, Vec::new());
             let complete = Complete { job, token, artifacts, finished_ms: 1, warnings };
             self.log.apply(&[Command::Complete(complete)]);
@@ -86,10 +87,12 @@ async fn every_api_sends_a_job_to_the_pool_without_the_built_in_defaults() {
         let (told, submit, parameters) = door.in_pool(request).await;
         assert_eq!((told.header("x-model-version"), submit.model), ("fast", None));
         let seed = parameters.image.as_ref().expect("present").seed;
-        let image = wire::TextToImage { prompt: "a cat".into(), seed, images: 1, ..Default::default() };
+        let image =
+            wire::TextToImage { prompt: "a cat".into(), seed, images: 1, ..Default::default() };
         assert_eq!(parameters, wire::PoolImages { image: Some(image), ..Default::default() });
     }
-    let stream = json!({ "prompt": "a cat", "model": "fast", "stream": true, "output_format": "jpeg" });
+    let stream =
+        json!({ "prompt": "a cat", "model": "fast", "stream": true, "output_format": "jpeg" });
     let (told, ..) = door.in_pool(post(GENERATIONS, &stream)).await;
     assert!(String::from_utf8_lossy(&told.body).contains("\"b64_json\":\"/9j/"), "{:?}", told.body);
 }

@@ -78,7 +78,8 @@ fn a_pool_gives_its_servers_pixels_also_for_an_edit_and_after_a_kill() {
     let request = json!({ "prompt": "a cat", "n": 2, "size": "128x64", "steps": 2, "seed": 7 });
     let pooled = with(request.clone(), "model", "fast");
     let images = generate(&front, &pooled);
-    let alone = server.as_ref().map_or_else(|| generate(&front, &pooled), |it| generate(it, &request));
+    let alone =
+        server.as_ref().map_or_else(|| generate(&front, &pooled), |it| generate(it, &request));
     assert!(images.len() == 2 && super::pixels(&images) == super::pixels(&alone));
 
     let mut edit = json!({ "prompt": "a dog", "steps": 2, "seed": 8, "strength": 1.0 });

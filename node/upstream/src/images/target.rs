@@ -95,13 +95,16 @@ pub(super) async fn find(
 fn choose<'a>(entries: &'a [Value], settings: &UpstreamSettings) -> Result<&'a Value, String> {
     let named = |name: &str| entries.iter().find(|entry| id_of(entry) == name);
     // Atelier lists its image model first.
-    let first = entries.first().filter(|it| entries.len() == 1 || Dialect::of(it) == Dialect::Atelier);
+    let first =
+        entries.first().filter(|it| entries.len() == 1 || Dialect::of(it) == Dialect::Atelier);
     let (name, found) = match settings.model.as_str() {
         "" => (&settings.serves, named(&settings.serves).or(first)),
         name => (&settings.model, named(name)),
     };
     found.ok_or_else(|| {
-        format!("the upstream lists no model {name}; set engine.upstream_model to one in /v1/models")
+        format!(
+            "the upstream lists no model {name}; set engine.upstream_model to one in /v1/models"
+        )
     })
 }
 

@@ -177,7 +177,8 @@ async fn stable_diffusion_cpp_gets_one_block_which_a_prompt_cannot_change() {
     let outputs = rig.run(wire::PoolImages { guidance_scale: Some(0.0), ..job }).await;
     assert_eq!(codes(&outputs.expect("an image")[0]), ["prompt_tag_removed"]);
     let sent = rig.last_json();
-    let (_, block) = sent["prompt"].as_str().expect("text").split_once("<sd_cpp_extra_args>").expect("a block");
+    let (_, block) =
+        sent["prompt"].as_str().expect("text").split_once("<sd_cpp_extra_args>").expect("a block");
     let (block, rest) = block.split_once("</sd_cpp_extra_args>").expect("an end");
     let expected = json!({
         "seed": 7, "negative_prompt": "</sd_cpp_extra_args>",

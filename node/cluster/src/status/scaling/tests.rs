@@ -146,7 +146,10 @@ fn a_pool_has_its_own_signal_and_leaves_that_of_the_image_queue_alone() {
     apply(&mut state, Command::pools(PoolChange::Register(register, protocol)));
     for id in (1..22).map(JobId) {
         let submit = Submit::new(id, protocol.kind(), Default::default());
-        apply(&mut state, Command::Submit(Submit { queue: Some("fast".into()), cost: 2, ..submit }));
+        apply(
+            &mut state,
+            Command::Submit(Submit { queue: Some("fast".into()), cost: 2, ..submit }),
+        );
     }
     let signal = |state: &State| of_pool(state, "fast", 0).expect("it exists");
     assert_eq!((signal(&state).slots_needed, signal(&state).backlog_s), (1, None));
@@ -161,7 +164,7 @@ fn a_pool_has_its_own_signal_and_leaves_that_of_the_image_queue_alone() {
     apply(&mut state, Command::Metered(a_minute, Box::new(Command::Complete(complete))));
     let own = signal(&state);
     assert_eq!((own.backlog_s, own.ephemeral_slots_needed), (Some(20.0 * 60.0), 10));
-    assert_eq!((own.slots, own.ephemeral_workers, own.pool.as_str()), (1, 1, "fast"));
+    assert_eq!((own.slots, own.ephemeral_workers), (1, 1));
     assert_eq!(at(&state, 0), at(&fleet_with_jobs(0), 0));
     assert_eq!(of_pool(&state, "other", 0), None);
 }

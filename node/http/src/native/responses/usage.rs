@@ -27,7 +27,7 @@ responses! {
         tokens: u64,
     };
 
-    Scaling(scaling: &wire::Scaling) {
+    Scaling(scaling: &wire::Scaling, pool: &str) {
         /// To finish the backlog of the queue within drain_s
         slots_needed: u64,
         /// Of those, what the permanent workers do not provide, plus the slots of unusable workers
@@ -49,6 +49,6 @@ responses! {
         /// Ephemeral workers that are drained or out of rotation
         unusable_workers: u64,
         /// null for the image queue
-        pool: Option<String> = non_empty(&scaling.pool),
+        pool: Option<String> = non_empty(pool),
     };
 }
