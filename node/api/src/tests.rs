@@ -13,6 +13,7 @@ mod served_queues;
 mod tenants;
 mod wait;
 mod workers;
+mod workflows;
 
 use super::*;
 use crate::grpc::timeout_of;

@@ -23,7 +23,7 @@ const KINDS: &str = "\
 invalid_argument | 400 | A field is invalid. A malformed one has the cause `invalid_request`.
 incomplete | 400 | The connection broke while the body was sent.
 unauthenticated | 401 | The API key is missing or invalid.
-permission_denied | 403 | The key's role does not allow the request.
+permission_denied | 403 | The key's role does not allow the request, or the pool does not admit the tenant.
 cross_site | 403 | A page of another origin sent the request.
 unknown_host | 403 | The web UI was opened with a host name that the node does not trust.
 not_found | 404 | The job, image or other object does not exist, or is another tenant's.

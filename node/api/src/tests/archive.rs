@@ -37,7 +37,7 @@ async fn complete(world: &World, job: JobId, tenant: &str, keep: bool, png: Byte
     digest
 }
 
-async fn archive_all(world: &World, archiver: &Arc<Archiver>) {
+pub(super) async fn archive_all(world: &World, archiver: &Arc<Archiver>) {
     let mut view = world.log.view();
     tokio::select! {
         () = archiver.clone().run(CancellationToken::new()) => unreachable!("it is not shut down"),
@@ -45,12 +45,12 @@ async fn archive_all(world: &World, archiver: &Arc<Archiver>) {
     }
 }
 
-fn purge(world: &World, jobs: impl IntoIterator<Item = u128>) {
+pub(super) fn purge(world: &World, jobs: impl IntoIterator<Item = u128>) {
     world.log.apply(&[Command::Forget(Forget { jobs: jobs.into_iter().map(JobId).collect() })]);
 }
 
 /// Gives the node object storage, and replaces its artifact store with an empty one.
-fn add_storage(world: &mut World, blobs: &(impl BlobStore + Clone)) -> Arc<Archiver> {
+pub(super) fn add_storage(world: &mut World, blobs: &(impl BlobStore + Clone)) -> Arc<Archiver> {
     let other =
         crate::testing::world_of(world.log.clone(), Arc::new(atelier_net::system::TonicDial));
     let empty = Arc::into_inner(other.gateway.parts.artifacts).expect("nothing shares it");

@@ -5,6 +5,7 @@ mod deploy;
 mod doors;
 mod keys;
 mod workers;
+mod workflows;
 
 use super::*;
 use crate::config::Member;

@@ -27,14 +27,15 @@ const OPEN: &str = "/ /health /livez /readyz /startupz /entrancez /entrancez/act
 /// What a `generate` key may use beyond [`OPEN`]: these RPCs, and the routes that begin so.
 const FOR_TENANTS: &str = "Submit SubmitBatch Await GetJob ListJobs CancelJob RetryJob KeepJob \
     GetArtifact PutArtifact ModelInfer /api/v1/jobs /api/v1/events /api/v1/artifacts /v1/ /v2 \
-    /sdapi/ /internal/ /controlnet/ /api/v1/kept SearchJobs ListKeptJobs DeleteJobs";
+    /sdapi/ /internal/ /controlnet/ /api/v1/kept SearchJobs ListKeptJobs DeleteJobs \
+    /api/v1/workflows /api/v1/inputs SubmitWorkflow PutInput";
 /// What every role may read.
-const FOR_ALL: &str = "/api/v1/usage GetUsage \
+const FOR_ALL: &str = "/api/v1/usage GetUsage /api/v1/pools ListPools \
     Status ListMembers GetModels ListLoras ServerMetadata ModelMetadata \
     ServerReflectionInfo /openapi.json /api/v1/models /api/v1/loras /api/v1/capabilities \
     ListControlNets";
 /// What a `view` key may read beyond that.
-const FOR_VIEWERS: &str = "/api/v1/scaling GetScaling /api/v1/inventory GetInventory \
+const FOR_VIEWERS: &str = "/api/v1/scaling GetScaling GetPoolScaling /api/v1/inventory GetInventory \
     QueueStats GetSettings SettingsHistory DigestAt Trail Examine \
     ListBackups GetRegions /metrics /api/v1/cluster /api/v1/queue /api/v1/regions /api/v1/config \
     /api/v1/config/history /api/v1/trail /api/v1/findings /api/v1/backups /sdapi/v1/memory";
@@ -237,6 +238,10 @@ async fn an_operator_pauses_the_queue_but_changes_no_other_setting() {
         let reply = node.client.set_settings(with_key(Role::Operate, request)).await;
         assert_eq!(reply.err().map(|status| status.code()), expected, "{key}");
     }
+    let lists = vec![wire::ListSetting { key: "comfy.pool".to_owned(), ..Default::default() }];
+    let request = wire::SetSettingsRequest { lists, ..Default::default() };
+    let reply = node.client.set_settings(with_key(Role::Operate, request)).await;
+    assert_eq!(reply.err().map(|status| status.code()), denied);
     let labels_removed = vec!["region".to_owned()];
     let request = wire::SetMemberRequest { node: 1, labels_removed, ..Default::default() };
     let reply = node.client.set_member(with_key(Role::Operate, request)).await;
