@@ -37,6 +37,7 @@ mod mock_hub;
 mod model_files;
 mod monitoring;
 mod operations;
+mod pool_worker;
 mod pools;
 mod power_cut;
 mod preload;
