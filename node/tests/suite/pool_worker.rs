@@ -32,7 +32,8 @@ fn command(directory: &Path, silent: &TcpListener) -> Command {
 
 #[test]
 fn a_worker_refuses_a_relay_and_a_bad_pool_name_with_the_remedy() {
-    let (directory, silent) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (directory, silent) =
+        (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
     for (flags, expected) in [
         ("--serves chat", "engine.protocol: expected comfyui or openai-images (--protocol)"),
         ("--serves a/b --protocol comfyui", "engine.serves: expected a pool's name"),
@@ -46,7 +47,8 @@ fn a_worker_refuses_a_relay_and_a_bad_pool_name_with_the_remedy() {
 
 #[test]
 fn a_worker_without_a_model_starts_its_server_without_the_token() {
-    let (directory, silent) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (directory, silent) =
+        (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
     let server = r#"engine.command=["sh", "-c", "env >new && mv new seen && exec sleep 600"]"#;
     let mut command = command(directory.path(), &silent);
     command.args(["--protocol", "comfyui", "--serves", "studio", "--set", server]);
