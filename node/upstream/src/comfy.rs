@@ -1,30 +1,270 @@
-//! Runs a pool's workflows on a ComfyUI server.
+//! Runs a pool's workflows on a ComfyUI server, one at a time.
+//!
+//! ```text
+//!   attempt ──► prompt: rewrite ──► run: upload, submit, wait, fetch ──► files: delete
+//!                                    └─ validation, events, history: what the server says
+//!   readiness: version, leftovers in the queue, probe, restart          catalog
+//! ```
+//!
+//! An attempt that cannot leave the server's queue empty withholds the slot, and leaves the rest to
+//! the health checks. They treat its prompt as they treat that of a worker that was killed.
 
-use crate::server::Server;
+mod catalog;
+mod client;
+mod events;
+mod excerpt;
+mod files;
+mod history;
+mod prompt;
+mod readiness;
+mod run;
+mod validation;
+
+use crate::server::{Checks, Server};
+use crate::transport::Unavailable;
+use atelier_engine::pool::workflow_of;
 use atelier_engine::port::{EngineError, EngineEvent, Output, Work, WorkError};
+use atelier_state::blame::Cause;
+use atelier_state::pools::Protocol;
 use bytes::Bytes;
+use client::Client;
+use run::{Failure, Run};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::sync::{mpsc, watch};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) struct Comfy;
+/// How long an attempt waits for its cancelled prompt to leave the queue.
+const CANCEL_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Time between its interrupts. The server loses one that comes just as the prompt starts.
+const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The engine of a ComfyUI pool's worker.
+pub(crate) struct Comfy {
+    server: Arc<Server>,
+    /// `engine.upstream_dir`; empty for none.
+    directory: PathBuf,
+    /// Names this process's sockets and its folder of inputs, as servers may share a directory.
+    id: String,
+    /// Held by the attempt or the health check that uses the server's queue.
+    turn: Mutex<Memory>,
+    /// False until a health check has found the queue empty and the executor alive.
+    is_admitted: AtomicBool,
+    /// A probe evicts the server's cached models, so only a start, a crash or a hang causes one.
+    needs_probe: AtomicBool,
+    unresponsive_since: watch::Sender<Option<Instant>>,
+    catalog: watch::Sender<Bytes>,
+    catalog_wanted: Notify,
+}
+
+/// What is known about the server's queue and cache.
+#[derive(Default)]
+struct Memory {
+    /// The attempt's prompt, while it may be in the queue.
+    queued: Option<String>,
+    /// The prompts whose history and files have yet to be deleted.
+    prompts: BTreeSet<String>,
+    /// The node classes that have returned files. It is bounded by the classes that the server has.
+    writers: BTreeSet<String>,
+    /// Since when cancelled prompts are in the queue.
+    stuck_since: Option<Instant>,
+    /// Whether they have caused a restart.
+    has_restarted: bool,
+    /// From then on, another worker's prompt is no leftover, and is left alone.
+    was_ever_admitted: bool,
+}
 
 impl Comfy {
-    pub(crate) fn new(_: Arc<Server>, _: PathBuf, _: watch::Sender<Bytes>) -> Arc<Comfy> {
-        Arc::new(Comfy)
+    pub(crate) fn new(
+        server: Arc<Server>,
+        directory: PathBuf,
+        catalog: watch::Sender<Bytes>,
+    ) -> Arc<Comfy> {
+        Arc::new(Comfy {
+            server,
+            directory,
+            id: prompt::random_id(),
+            turn: Mutex::default(),
+            is_admitted: AtomicBool::new(false),
+            needs_probe: AtomicBool::new(true),
+            unresponsive_since: watch::Sender::new(None),
+            catalog,
+            catalog_wanted: Notify::new(),
+        })
     }
 
     pub(crate) async fn supervise(&self, stop: &CancellationToken) {
-        stop.cancelled().await;
+        tokio::select! {
+            biased;
+            () = self.server.supervise(self, stop) => {}
+            never = self.keep_catalog() => match never {},
+        }
     }
 
+    /// Runs a workflow in a task that outlives this future, to cancel the prompt and clean up.
     pub(crate) async fn attempt(
-        &self,
+        self: &Arc<Self>,
         work: Work,
-        _events: mpsc::Sender<EngineEvent>,
-        _stop: CancellationToken,
+        events: mpsc::Sender<EngineEvent>,
+        stop: CancellationToken,
     ) -> Result<Vec<Output>, WorkError> {
-        Err(EngineError::Refused(format!("this node cannot run {} jobs", work.kind)).into())
+        let (comfy, stop) = (self.clone(), stop.child_token());
+        let _stops_when_dropped = stop.clone().drop_guard();
+        let (reply, result) = oneshot::channel();
+        tokio::spawn(async move {
+            let Some(mut memory) = stop.run_until_cancelled(comfy.turn.lock()).await else {
+                return drop(reply.send(Err(EngineError::Stopped.into())));
+            };
+            drop(reply.send(comfy.work(&mut memory, &work, &events, &stop).await));
+            match comfy.is_admitted.load(Ordering::SeqCst) {
+                true => comfy.forget(&mut memory).await,
+                false => {
+                    drop(memory);
+                    comfy.server.request_check();
+                }
+            }
+        });
+        let panicked = |_| Err(EngineError::Crashed("the attempt panicked".to_owned()).into());
+        result.await.unwrap_or_else(panicked)
+    }
+
+    async fn work(
+        &self,
+        memory: &mut Memory,
+        work: &Work,
+        events: &mpsc::Sender<EngineEvent>,
+        stop: &CancellationToken,
+    ) -> Result<Vec<Output>, WorkError> {
+        let request = request_of(work)?;
+        if !self.is_admitted.load(Ordering::SeqCst) {
+            return Err(unfit("ComfyUI is busy or unavailable"));
+        }
+        self.server.process.close_output();
+        let client = Client::new(&self.server).await;
+        let client = client.inspect_err(|cause| self.withdraw(cause)).map_err(unfit)?;
+        let silence_max = Duration::from_millis(self.server.settings.timeout_ms);
+        let run = Run { client: &client, worker: &self.id, events, silence_max };
+        let ended = stop.run_until_cancelled(run.workflow(request, &work.inputs, memory)).await;
+        let error = match ended {
+            Some(Ok(outputs)) => return Ok(outputs),
+            Some(Err(failure)) => self.react_to(failure).await,
+            None => EngineError::Stopped.into(),
+        };
+        if let Some(id) = memory.queued.take()
+            && !cancel(&client, &id).await
+        {
+            memory.stuck_since = Some(Instant::now());
+            self.withhold();
+        }
+        Err(error)
+    }
+
+    /// Withdraws the slot if the server is in doubt, so that the retry goes to another worker.
+    async fn react_to(&self, failure: Failure) -> WorkError {
+        let text = failure.to_string();
+        match failure {
+            Failure::Workflow(error) => {
+                if error.cause == Cause::Capacity {
+                    self.catalog_wanted.notify_one();
+                }
+                error
+            }
+            Failure::NotBegun(cause @ Unavailable::Unresponsive) => {
+                self.withdraw(&cause);
+                unfit(text)
+            }
+            // A ready worker that gave the job back would get it again at once.
+            Failure::NotBegun(_) => match self.server.recheck().await {
+                true => EngineError::Failed(text).into(),
+                false => unfit(text),
+            },
+            Failure::Behind => {
+                self.withhold();
+                unfit(text)
+            }
+            Failure::Lost(_) | Failure::Silent(_) => {
+                self.needs_probe.store(true, Ordering::SeqCst);
+                self.withhold();
+                // A workflow's own slow node looks the same as a dead executor.
+                let is_silent = matches!(failure, Failure::Silent(_));
+                let cause = if is_silent { Cause::PresumedRequest } else { Cause::Worker };
+                WorkError::from(EngineError::Crashed(text)).caused_by(cause)
+            }
+        }
+    }
+
+    fn withhold(&self) {
+        self.withdraw(&Unavailable::Draining);
+    }
+
+    /// Deletes the history and the files of the prompts that have ended.
+    async fn forget(&self, memory: &mut Memory) {
+        let prompts = std::mem::take(&mut memory.prompts);
+        if prompts.is_empty() {
+            return;
+        }
+        let deleted = async { Client::new(&self.server).await?.delete_history(&prompts).await };
+        if let Err(error) = deleted.await {
+            tracing::warn!(%error, "cannot delete prompts from ComfyUI's history");
+        }
+        let folders = prompts.into_iter().chain([self.id.clone()]).collect();
+        files::delete(&self.directory, files::Which::Named(folders)).await;
     }
 }
+
+fn request_of(work: &Work) -> Result<Bytes, WorkError> {
+    let Some(workflow) = workflow_of(&work.kind, &work.parameters) else {
+        let kind = Protocol::ComfyUi.kind();
+        return Err(EngineError::Refused(format!("this node runs only {kind} jobs")).into());
+    };
+    let request = workflow.request.parse().ok().and_then(|digest| work.inputs.0.get(&digest));
+    request.cloned().ok_or_else(|| WorkError::storage("the workflow was not fetched".to_owned()))
+}
+
+/// Cancels a prompt, and returns whether it has left the queue in time.
+async fn cancel(client: &Client<'_>, id: &str) -> bool {
+    let left = async {
+        loop {
+            client.cancel(id).await?;
+            if client.queue().await?.iter().all(|entry| entry.id != id) {
+                return Ok::<(), Unavailable>(());
+            }
+            sleep(CANCEL_INTERVAL).await;
+        }
+    };
+    matches!(timeout(CANCEL_WAIT_MAX, left).await, Ok(Ok(())))
+}
+
+fn unfit(reason: impl ToString) -> WorkError {
+    EngineError::Unfit(reason.to_string()).into()
+}
+
+/// Creates the error of an attempt whose worker is blamed only if another then succeeds.
+fn failed(text: String) -> WorkError {
+    WorkError::from(EngineError::Failed(text)).caused_by(Cause::PresumedRequest)
+}
+
+fn refused(text: impl ToString) -> WorkError {
+    EngineError::Refused(text.to_string()).into()
+}
+
+/// Runs a computation over so many bytes, on another thread if they are many.
+async fn compute<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
+    const INLINE_BYTES_MAX: usize = 64 * 1024;
+    if bytes <= INLINE_BYTES_MAX {
+        return work();
+    }
+    match tokio::task::spawn_blocking(work).await.map_err(|error| error.try_into_panic()) {
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down, and drops this future.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests;

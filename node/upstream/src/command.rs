@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -32,9 +33,15 @@ pub(crate) struct Process {
     /// A server's output is logged only while it starts. Later output can quote prompts, in a form
     /// that no filter could recognise.
     logs_output: AtomicBool,
+    restart_wanted: Notify,
 }
 
 impl Process {
+    /// Ends the server, so that it is started again. Does nothing unless the command is running.
+    pub(crate) fn restart(&self) {
+        self.restart_wanted.notify_waiters();
+    }
+
     /// Discards the output until the server is restarted.
     pub(crate) fn close_output(&self) {
         if self.logs_output.swap(false, Ordering::SeqCst) {
@@ -85,7 +92,16 @@ async fn run(
     let (stdout, stderr) = (server.stdout.take(), server.stderr.take());
     let output = futures_util::future::join(log_lines(stdout, process), log_lines(stderr, process));
     let ended = async {
-        if stop.run_until_cancelled(server.wait()).await.is_none() {
+        let is_running = tokio::select! {
+            biased;
+            _ = server.wait() => false,
+            () = stop.cancelled() => true,
+            () = process.restart_wanted.notified() => {
+                tracing::warn!(program, "upstream server is stuck; restarting it");
+                true
+            }
+        };
+        if is_running {
             let _ = kill_process_group(group, Signal::TERM);
             let _ = timeout(GRACE, server.wait()).await;
         }

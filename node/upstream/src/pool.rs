@@ -13,6 +13,7 @@ use atelier_state::pools::Protocol;
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
+use reqwest::Client;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
@@ -60,7 +61,11 @@ impl PoolEngine {
         let PoolSettings { upstream, protocol, directory } = settings;
         let (catalog, published) = watch::channel(Bytes::new());
         let role = PoolRole::new(upstream.serves.as_str().into(), protocol, published);
-        let server = Arc::new(Server::open(upstream, line)?);
+        let server = Arc::new(match protocol {
+            // A WebSocket needs it.
+            Protocol::ComfyUi => Server::open_with(Client::builder().http1_only(), upstream, line)?,
+            _ => Server::open(upstream, line)?,
+        });
         let api = match protocol {
             Protocol::ComfyUi => Api::Comfy(Comfy::new(server.clone(), directory, catalog)),
             _ => Api::Images(Arc::new(Images::new(server.clone()))),

@@ -6,8 +6,8 @@ use crate::health::CHECK_TIMEOUT;
 use crate::transport::{Transport, Unavailable, describe};
 use atelier_engine::port::{EngineInfo, EngineState};
 use atelier_ports::Line;
-use reqwest::Client;
 use reqwest::redirect::Policy;
+use reqwest::{Client, ClientBuilder};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,9 +64,18 @@ pub struct OpenError(String);
 impl Server {
     /// Creates the client without connecting. Requests go over `line`, if there is one.
     pub(crate) fn open(settings: UpstreamSettings, line: Option<Line>) -> Result<Self, OpenError> {
+        Server::open_with(Client::builder(), settings, line)
+    }
+
+    /// As [`Server::open`], with more options for the client.
+    pub(crate) fn open_with(
+        client: ClientBuilder,
+        settings: UpstreamSettings,
+        line: Option<Line>,
+    ) -> Result<Self, OpenError> {
         // Fails only if a provider is installed already.
         let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-        let mut client = Client::builder()
+        let mut client = client
             .redirect(Policy::none())
             .no_proxy()
             .tcp_nodelay(true)
@@ -141,7 +150,12 @@ impl Server {
         self.set_state(EngineState::Ready(info));
     }
 
-    /// Publishes that it cannot.
+    /// Publishes that it is expected to be ready again soon.
+    pub(crate) fn set_loading(&self) {
+        self.set_state(EngineState::Loading { bytes: 0, total: 0 });
+    }
+
+    /// Publishes that it cannot work.
     pub(crate) fn set_unfit(&self, cause: &Unavailable) {
         self.set_state(EngineState::Unfit(cause.to_string()));
     }
@@ -163,7 +177,9 @@ impl Server {
                 Ok(()) | Err(Unavailable::Misconfigured(_) | Unavailable::Overloaded(_)) => {
                     CHECK_INTERVAL
                 }
-                Err(Unavailable::Down(_) | Unavailable::Unresponsive) => RECOVERY_INTERVAL,
+                Err(Unavailable::Down(_) | Unavailable::Unresponsive | Unavailable::Draining) => {
+                    RECOVERY_INTERVAL
+                }
             };
             self.rechecks_done.send_replace(wanted);
             let _ = timeout(interval, rechecks.changed()).await;
@@ -180,7 +196,7 @@ impl Server {
                 tracing::info!(url, model = info.model, "upstream is ready")
             }
             EngineState::Unfit(reason) => tracing::warn!(url, reason, "upstream is unavailable"),
-            EngineState::Loading { .. } => {}
+            EngineState::Loading { .. } => tracing::info!(url, "upstream is busy"),
         }
         self.state.send_replace(state);
     }

@@ -37,6 +37,9 @@ pub(crate) enum Unavailable {
     /// It runs, but does not accept this worker's requests.
     #[error("{0}")]
     Misconfigured(String),
+    /// It is healthy, and will be free soon.
+    #[error("the upstream is finishing earlier work")]
+    Draining,
 }
 
 impl Transport {

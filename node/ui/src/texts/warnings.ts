@@ -24,6 +24,7 @@ const summaries = new Map(
     model_replaced: "没有所请求的模型，已使用内置模型",
     pool_field_ignored: "已忽略池不支持的字段",
     pool_size_changed: "服务器返回的尺寸与请求的不同",
+    outputs_skipped: "ComfyUI 跳过了工作流的部分输出",
     warnings_omitted: "其余警告已省略",
   }),
 );

@@ -1,0 +1,147 @@
+//! What a workflow gets from a server that works.
+
+use super::*;
+use atelier_engine::port::Preview;
+use atelier_workflow::InputName;
+use image::{ImageFormat, Rgba, RgbaImage};
+use std::io::Cursor;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_result_has_the_files_and_their_names_and_leaves_nothing_behind() {
+    let Some(server) = ComfyUi::start(Options::default()) else { return };
+    let directory = server.directory().to_owned();
+    let worker = Worker::ready(PoolSettings { directory, ..settings(&server) }).await;
+
+    let mut graph = graphs::batch(0x102030, 2);
+    graph["9"]["inputs"]["filename_prefix"] = "a b&c/图".into();
+    let outputs = worker.run(&graph).await.expect("a result");
+    assert_eq!(colors(&outputs), [0x102030; 2]);
+    let types = Vec::from_iter(outputs.iter().map(|it| (it.image, &*it.media_type)));
+    assert_eq!(types, [(0, "image/png"), (1, "image/png"), (2, "application/json")]);
+    let file = manifest(&outputs).files.remove(1);
+    assert_eq!([file.node, file.subfolder, file.filename], ["9", "a b&c", "图_00002_.png"]);
+
+    let video = worker.run(&graphs::video(1_000)).await.expect("a result");
+    assert_eq!((&*video[0].media_type, video[0].data.len()), ("video/mp4", 1_000));
+    let text = manifest(&worker.run(&graphs::text("NaN")).await.expect("a result"));
+    assert_eq!(text.outputs.get("9"), Some(&json!({"text": ["NaN"]})));
+    let large = worker.run(&graphs::video((64 << 20) + 1)).await;
+    assert!(check_error(large, Cause::PresumedRequest, &["node 9", "64 MiB"]).is_final);
+
+    let mut png = Cursor::new(Vec::new());
+    let photo = RgbaImage::from_pixel(16, 16, Rgba([1, 2, 3, 0]));
+    photo.write_to(&mut png, ImageFormat::Png).expect("it is encoded");
+    let digest = Digest([2; 32]);
+    let name = InputName::new(digest.to_string(), 7, "a.png", &[]).to_string();
+    let inputs = Inputs([(digest, Bytes::from(png.into_inner()))].into());
+    let mask = worker.begin_with(&graphs::masking(&name), inputs).ended().await;
+    assert_eq!(colors(&mask.expect("a result")), [0xffffff]);
+
+    let folders = ["input/atelier", "output/atelier"].map(|it| server.directory().join(it));
+    eventually("the files are deleted", || folders.iter().all(|it| count_files(it) == 0)).await;
+    assert!(folders.iter().all(|it| it.is_dir()));
+    assert_eq!(server.get("/history"), json!({}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_repeated_workflow_never_gets_a_file_from_the_servers_cache() {
+    let Some(server) = ComfyUi::start(Options::default()) else { return };
+    let worker = Worker::ready(settings(&server)).await;
+    let mut linked = graphs::plain(1);
+    linked["2"] = json!({"class_type": "PrimitiveString", "inputs": {"value": "linked"}});
+    linked["9"]["inputs"]["filename_prefix"] = json!(["2", 0]);
+    // The server has cached this one before the worker knows that its class writes files.
+    assert_eq!(server.run(&linked).len(), 1);
+
+    for graph in [linked, graphs::previewing(1), graphs::plain(1)] {
+        for _ in 0..2 {
+            for kind in ["output", "temp"].map(|it| server.directory().join(it)) {
+                fs::remove_dir_all(&kind).ok();
+                fs::create_dir(kind).expect("the folder is created");
+            }
+            assert_eq!(colors(&worker.run(&graph).await.expect("a result")), [1], "{graph}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn nodes_report_their_steps_and_previews() {
+    let Some(server) = ComfyUi::start(Options::default()) else { return };
+    let worker = Worker::ready(settings(&server)).await;
+    server.set_hold(true);
+    let mut attempt = worker.begin(&graphs::sleeping(1, 0.0, 2));
+    let mut seen = Vec::new();
+    loop {
+        let event = timeout(WAIT_MAX, attempt.events.recv()).await.expect("an event");
+        let Some(EngineEvent::Step(step)) = event else { panic!("expected a step: {event:?}") };
+        seen.push(format!("{} {}/{}", step.stage, step.step, step.steps));
+        if step.step == 2 && Preview::into_bytes(step.preview).starts_with(b"\xff\xd8") {
+            break;
+        }
+    }
+    seen.dedup();
+    assert_eq!(seen, ["node:1 0/0", "node:2 0/0", "node:2 1/2", "node:2 2/2"]);
+
+    // A second slot's workflow waits in the worker, where it is not mistaken for a foreign one.
+    let mut second = worker.begin(&graphs::plain(2));
+    server.set_hold(false);
+    assert_eq!(colors(&attempt.ended().await.expect("a result")), [1]);
+    assert_eq!(colors(&second.ended().await.expect("a result")), [2]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_bad_workflow_gets_its_reason_and_leaves_the_worker_ready() {
+    let options = Options { without: &["ImageInvert"], ..Options::default() };
+    let Some(server) = ComfyUi::start(options) else { return };
+    let worker = Worker::ready(settings(&server)).await;
+    let mut state = worker.engine.ready();
+    state.mark_unchanged();
+    let check = async |graph: Value, cause: Cause, parts: &[&str]| {
+        check_error(worker.run(&graph).await, cause, parts)
+    };
+
+    check(graphs::inverting("a.png"), Cause::Capacity, &["node 2 (ImageInvert)"]).await;
+    check(graphs::masking("absent.png"), Cause::Capacity, &["LoadImage", "absent.png"]).await;
+    let needing = graphs::needing_model(1, "absent.safetensors");
+    let parts = ["node 2 (TestLoadModel)", "absent.safetensors"];
+    let error = check(needing, Cause::Capacity, &parts).await;
+    assert!(!error.to_string().contains("toy"), "{error}");
+    assert!(check(graphs::batch(1, 0), Cause::PresumedRequest, &["batch_size"]).await.is_final);
+    for (fault, part) in [(Fault::Raise, "test node failed"), (Fault::OutOfMemory, "OutOfMemory")] {
+        let graph = graphs::with_second_output(graphs::failing(2, fault));
+        assert!(!check(graph, Cause::PresumedRequest, &["node 2 (TestFail)", part]).await.is_final);
+    }
+    let skipping = graphs::with_second_output(graphs::sleeping(3, -1.0, 0));
+    let outputs = worker.run(&skipping).await.expect("a result");
+    assert_eq!((colors(&outputs), &*outputs[0].warnings[0].code), (vec![3], "outputs_skipped"));
+    assert!(!state.has_changed().expect("the engine exists"));
+
+    // The valid branch begins to run, and would end in a success without the model.
+    server.set_hold(true);
+    let mut partly = graphs::sleeping(4, 0.0, 1);
+    partly["7"] = graphs::needing_model(4, "absent.safetensors")["2"].take();
+    partly["8"] = json!({"class_type": "PreviewImage", "inputs": {"images": ["7", 0]}});
+    check(partly, Cause::Capacity, &["node 7", "absent.safetensors"]).await;
+    worker.check_works(5).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_catalog_hides_uploads_and_follows_the_models() {
+    let Some(server) = ComfyUi::start(Options::default()) else { return };
+    fs::write(server.directory().join("input/private.png"), "").expect("it is written");
+    let worker = Worker::ready(settings(&server)).await;
+    let mut catalog = worker.engine.pool().expect("a pool").catalog;
+    let text = String::from_utf8(catalog.borrow_and_update().to_vec()).expect("UTF-8");
+    for hidden in ["private.png", "\"argv\"", "\"vram_free\""] {
+        assert!(!text.contains(hidden), "{hidden}");
+    }
+    let first: Value = serde_json::from_str(&text).expect("JSON");
+    assert_eq!(first["models"]["checkpoints"], json!(["toy.safetensors"]));
+    assert_eq!(first["object_info"]["LoadImage"]["input"]["required"]["image"][0], json!([]));
+
+    server.add_model("new.safetensors");
+    check_error(worker.run(&graphs::needing_model(1, "absent")).await, Cause::Capacity, &[]);
+    timeout(WAIT_MAX, catalog.changed()).await.expect("it is read").expect("the engine exists");
+    let second: Value = serde_json::from_slice(&catalog.borrow()).expect("JSON");
+    assert_eq!(second["models"]["checkpoints"], json!(["new.safetensors", "toy.safetensors"]));
+}
