@@ -34,7 +34,9 @@ pub(crate) fn facts(
 /// worker key ended.
 fn leases_lost(before: &State, after: &State, command: &Command) -> Vec<(JobId, FencingToken)> {
     let nodes: Vec<NodeId> = match command.action() {
-        Command::RegisterNode(register) => vec![register.node],
+        Command::RegisterNode(_) | Command::ChangePools(_) => {
+            Vec::from_iter(command.registration().map(|register| register.node))
+        }
         Command::RemoveNode(remove) => vec![remove.node],
         Command::Expire(expire) => {
             Vec::from_iter(before.job(expire.job).and_then(Job::lease).map(|lease| lease.node))

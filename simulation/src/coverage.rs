@@ -77,10 +77,13 @@ const FEATURE_PATHS: &[&str] = &[
     "an image is collected during a backup", "a job is archived during a backup", "a member leaves during a backup",
     "a member leaves while no worker runs", "every permanent node is replaced",
     "a released job is not deleted", "a deleted job stays deleted", "the id of a released job is reused",
+    "operator list a pool's tenants", "a pool refuses a tenant", "a workflow succeeds", "a workflow is declined",
+    "no worker has a workflow's model", "a workflow has two copies", "a workflow's result is read",
+    "a kept workflow is purged", "a restored workflow ends",
 ];
 
 /// Each feature, and the paths of which one shows that a run has used it.
-const FEATURES: [(&str, &[&str]); 22] = [
+const FEATURES: [(&str, &[&str]); 23] = [
     ("sites", &["an image is in two sites", "the primary fails over"]),
     ("rollouts", &["operator start rollout"]),
     ("upgrades", &["operator upgrade"]),
@@ -101,6 +104,7 @@ const FEATURES: [(&str, &[&str]); 22] = [
     ("ephemeral workers", &["an ephemeral worker completes a job"]),
     ("retention", &["retention purges a succeeded job", "retention purges a cancelled job"]),
     ("worker sizes", &["a job is too large for a worker", "a job fits no worker"]),
+    ("pools", &["a workflow succeeds"]),
     ("drills", &["operator drill"]),
     ("region switches", &["operator switch region"]),
 ];

@@ -54,6 +54,10 @@ impl Names {
 
     /// Tells a command as the history does.
     pub(crate) fn asked(&self, command: &Command) -> Asked {
+        if let Some(it) = command.registration() {
+            let (node, incarnation, slots) = (it.node.0, it.incarnation, it.slots);
+            return Asked::Register { node, incarnation, slots };
+        }
         match command.action() {
             Command::Submit(it) => Asked::Submit {
                 job: self.number(it.job),
@@ -87,9 +91,6 @@ impl Names {
             }
             Command::Delete(jobs) => {
                 Asked::Forget { jobs: jobs.iter().map(|(job, _)| self.number(*job)).collect() }
-            }
-            Command::RegisterNode(it) => {
-                Asked::Register { node: it.node.0, incarnation: it.incarnation, slots: it.slots }
             }
             Command::Release(it) => {
                 Asked::Release { jobs: it.jobs.iter().map(|job| self.number(*job)).collect() }

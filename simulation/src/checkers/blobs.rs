@@ -4,7 +4,8 @@
 
 use super::ensure;
 use atelier_engine::text_to_image::{loras_of, pictures_of};
-use atelier_state::{Archive, Digest, Job, State};
+use atelier_state::{Archive, ArtifactRef, Digest, Job, State};
+use atelier_workflow::media::extension;
 use std::collections::BTreeMap;
 
 /// A blob that must be on a permanent member.
@@ -19,8 +20,8 @@ pub(crate) struct Needed {
     pub(crate) may_be_on_worker: bool,
 }
 
-/// Lists the registered files, the files of unfinished jobs, and the images of the jobs that are
-/// not archived.
+/// Lists the registered files, the pools' catalogs, the files of unfinished jobs, and the images and
+/// requests of the jobs that are not archived.
 pub(crate) fn needed(state: &State) -> Vec<Needed> {
     let image = |digest, owner| Needed { digest, owner, is_file: false, may_be_on_worker: false };
     let file = |digest, owner| Needed { is_file: true, ..image(digest, owner) };
@@ -37,6 +38,9 @@ pub(crate) fn needed(state: &State) -> Vec<Needed> {
     }
     for (name, files) in &registry.loras {
         all.extend(files.blobs().map(|it| file(it.digest, format!("the registered file {name}"))));
+    }
+    for (name, pool) in state.pools() {
+        all.extend(pool.catalogs.values().map(|it| image(*it, format!("a catalog of {name}"))));
     }
     for (id, job) in state.jobs().filter(|(_, job)| job.archive != Archive::Archived) {
         let (kind, parameters) = (&job.submit.kind, &job.submit.parameters);
@@ -60,10 +64,13 @@ pub(crate) fn needed(state: &State) -> Vec<Needed> {
 pub(crate) fn check_archived(job: &Job, objects: &BTreeMap<String, Digest>) -> Result<(), String> {
     let inputs = pictures_of(&job.submit.kind, &job.submit.parameters);
     let is_own = |directory: &str| {
-        let result = |at: usize| objects.get(&format!("{directory}{at}.png"));
+        let result = |at: usize, file: &ArtifactRef| {
+            objects.get(&format!("{directory}{at}.{}", extension(&file.media_type)))
+        };
         let has =
             |digest| objects.iter().any(|(name, it)| it == digest && name.starts_with(directory));
-        job.artifacts.iter().enumerate().all(|(at, image)| result(at) == Some(&image.digest))
+        job.files().iter().enumerate().all(|(at, file)| result(at, file) == Some(&file.digest))
+            && job.manifest().is_none_or(|manifest| has(&manifest.digest))
             && inputs.iter().all(has)
     };
     let mut described = objects.keys().filter_map(|name| name.strip_suffix("job.json"));
@@ -78,7 +85,7 @@ pub(crate) fn check_archived(job: &Job, objects: &BTreeMap<String, Digest>) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use atelier_state::{ArtifactRef, Command, JobId, LogIndex, Submit};
+    use atelier_state::{Command, JobId, LogIndex, Submit};
 
     #[test]
     fn an_archived_job_needs_its_description_and_its_own_image() {

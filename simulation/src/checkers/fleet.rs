@@ -60,9 +60,11 @@ impl Results {
             }
         }
         if before.features() >= features::FLEET {
-            let is_charged = job.submit.queue.is_some() && !self.requests.insert(complete.job);
+            let is_charged = job.submit.is_transient() && !self.requests.insert(complete.job);
             if !is_charged {
-                self.count(complete.finished_ms, &job.submit.tenant, job.artifacts.len());
+                // A workflow's manifest is no image.
+                let images = job.artifacts.len() - usize::from(job.submit.is_workflow());
+                self.count(complete.finished_ms, &job.submit.tenant, images);
             }
         }
         Ok(self.ephemeral.contains(&lease.node))

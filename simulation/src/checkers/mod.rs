@@ -46,6 +46,9 @@
 //! | usage | the totals count each succeeded job and its images once | I41 | `fleet` |
 //! | retention | a greedy tenant costs the others no result, and cancelled jobs displace none | I42 | `retention` |
 //! | capacity | a job that is too large is charged to nobody, and fails only if it fits nowhere | I43 | `capacity` |
+//! | workflow result | a workflow has the result that its request and inputs determine | I52 | `pools` |
+//! | declines | a workflow fails for a missing model only if no worker of its pool has it | I53 | `pools` |
+//! | pool tenants | a pool accepts only the tenants that its setting lists | I54 | `pools` |
 //! | access | a withdrawn key writes nothing, and reads only within the window | I33 | `access` |
 //! | chat | a response repeats and retracts nothing | I36 | `chat` |
 //!
@@ -71,6 +74,7 @@ mod liveness;
 mod order;
 pub(crate) mod overtaking;
 mod paused;
+pub(crate) mod pools;
 pub mod raft;
 mod result;
 pub(crate) mod retention;

@@ -32,13 +32,13 @@ impl Retention {
     ) -> Result<Vec<&'a Job>, String> {
         let Some(jobs) = command.removed_jobs() else { return Ok(Vec::new()) };
         let gone = jobs.iter().filter(|id| after.job(**id).is_none());
-        let gone = gone.filter_map(|id| before.job(*id)).filter(|job| job.submit.queue.is_none());
+        let gone = gone.filter_map(|id| before.job(*id)).filter(|job| !job.submit.is_transient());
         let (manual, purged): (Vec<&Job>, Vec<&Job>) =
             gone.partition(|job| self.manual.contains(&job.id()));
         self.manually_purged += manual.len();
         let is_result = |job: &Job| {
             matches!(job.phase, Phase::Succeeded | Phase::Failed)
-                && job.submit.queue.is_none()
+                && !job.submit.is_transient()
                 && !job.awaits_archiving()
         };
         let results = after.jobs().filter(|(_, job)| is_result(job)).count();

@@ -9,6 +9,7 @@ use super::diary::{self, Diary, REGISTER_PREFIX, Serving};
 use super::features::Order;
 use super::greedy::Flood;
 use super::plan::{Plan, Shape};
+use super::pools::Workflow;
 use super::regeneration::Regeneration;
 use crate::operations::{Answer, Call, Key, Outcome};
 use crate::plan::within;
@@ -100,13 +101,21 @@ pub enum DeedKind {
         /// How.
         regeneration: Regeneration,
     },
+    /// Runs a workflow on the pool, and follows its result.
+    Workflow {
+        /// Which.
+        workflow: Workflow,
+    },
 }
 
 impl DeedKind {
     /// Whether only the cluster rig can do it. Such a deed is not in the history of operations.
     pub(super) fn needs_cluster_rig(&self) -> bool {
         use DeedKind::*;
-        matches!(self, Order { .. } | Chat { .. } | Flood { .. } | Regenerate { .. })
+        matches!(
+            self,
+            Order { .. } | Chat { .. } | Flood { .. } | Regenerate { .. } | Workflow { .. }
+        )
     }
 
     /// Checks what a run takes for granted.
@@ -121,6 +130,7 @@ impl DeedKind {
             | DeedKind::Twin { job } => within("the job of a deed", job, 1, TWINS - 1),
             DeedKind::Order { order } => within("the number of an order", order.number, 1, 9_999),
             DeedKind::Flood { flood } => flood.check(),
+            DeedKind::Workflow { workflow } => workflow.check(),
             DeedKind::Regenerate { regeneration } => regeneration.check(),
             DeedKind::ReadSettings | DeedKind::Chat { .. } => Ok(()),
             DeedKind::Set { register, value } => {
@@ -228,6 +238,7 @@ impl Doer {
             DeedKind::Order { .. }
             | DeedKind::Chat { .. }
             | DeedKind::Flood { .. }
+            | DeedKind::Workflow { .. }
             | DeedKind::Regenerate { .. } => {}
         }
     }

@@ -113,8 +113,23 @@ impl Device {
         std::mem::take(&mut self.begun.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn begin(&self, parameters: Bytes) {
+    pub(super) fn begin(&self, parameters: Bytes) {
         self.begun.lock().unwrap_or_else(PoisonError::into_inner).push(parameters);
+    }
+
+    /// Records whether work that fitted has failed.
+    pub(super) fn note_outcome<T>(&self, outcome: &Result<T, EngineError>) {
+        let has_failed = !matches!(outcome, Ok(_) | Err(EngineError::Stopped));
+        self.has_failed.fetch_or(has_failed, Ordering::SeqCst);
+    }
+
+    pub(super) fn states(&self) -> watch::Receiver<EngineState> {
+        self.state.subscribe()
+    }
+
+    /// Loads what a new process begins with.
+    pub(super) fn restart(&self) {
+        self.switch(self.configured.clone());
     }
 
     fn load(&self) {
@@ -143,7 +158,7 @@ impl Device {
     }
 
     /// Takes the time of one step.
-    async fn step(&self, pace: Duration) -> Result<(), EngineError> {
+    pub(super) async fn step(&self, pace: Duration) -> Result<(), EngineError> {
         let mut trouble = self.trouble.subscribe();
         let now = *trouble.borrow_and_update();
         match now {
@@ -186,7 +201,7 @@ pub(crate) struct HostEngine {
 impl HostEngine {
     /// Starts the engine of a new process.
     pub(crate) fn new(step: Duration, device: Device, is_forgetful: bool) -> HostEngine {
-        device.switch(device.configured.clone());
+        device.restart();
         HostEngine { step, is_forgetful, device }
     }
 
@@ -329,8 +344,7 @@ impl Engine for HostEngine {
                 return Err(WorkError::too_large(message, needed - spare));
             }
             let result = self.generate(request, events, stop).await;
-            let has_failed = !matches!(result, Ok(_) | Err(EngineError::Stopped));
-            self.device.has_failed.fetch_or(has_failed, Ordering::SeqCst);
+            self.device.note_outcome(&result);
             result.map_err(WorkError::from)
         })
     }
@@ -341,7 +355,7 @@ impl Engine for HostEngine {
     }
 
     fn ready(&self) -> watch::Receiver<EngineState> {
-        self.device.state.subscribe()
+        self.device.states()
     }
 
     fn load(&self, StoredVersion { manifest, directory }: StoredVersion) -> BoxFuture<'_, ()> {

@@ -1,4 +1,4 @@
-//! The parts of a plan that use keys, object storage, LoRAs, HTTP and served models.
+//! The parts of a plan that use keys, object storage, LoRAs, HTTP, served models and pools.
 
 use super::deeds::DeedKind;
 use super::plan::{ActKind, FaultKind, Plan};
@@ -30,6 +30,8 @@ pub enum Feature {
     MixedSizes,
     /// The ephemeral workers but the first use a worker key, which the operator issues.
     WorkerKeys,
+    /// The last two ephemeral workers serve a ComfyUI pool, and without `Chat` some nodes too.
+    Pool,
 }
 
 /// An API key.
@@ -96,6 +98,11 @@ pub enum Task {
     ReplaceWorkerKey,
     /// Issues a key to a worker that abuses it, and revokes that after so many seconds.
     AdmitDishonestWorker(u64),
+    /// Sets the pool's tenants.
+    ListTenants {
+        /// Whether it has the second tenant beside the first.
+        both: bool,
+    },
 }
 
 /// A job with options, and what its client does with the result.
@@ -135,6 +142,7 @@ impl Task {
                 Some(Feature::Bucket)
             }
             Task::ReplaceWorkerKey => Some(Feature::WorkerKeys),
+            Task::ListTenants { .. } => Some(Feature::Pool),
             _ => None,
         }
     }
@@ -156,6 +164,7 @@ impl Task {
             Task::WipeAll => "wipe every disk",
             Task::ReplaceWorkerKey => "replace worker key",
             Task::AdmitDishonestWorker(_) => "admit a dishonest worker",
+            Task::ListTenants { .. } => "list a pool's tenants",
         }
     }
 }
@@ -192,6 +201,9 @@ impl Plan {
             let all = match deed.kind {
                 DeedKind::Order { order } => {
                     vec![(order.keep, Feature::Bucket), (order.http, Feature::Http)]
+                }
+                DeedKind::Workflow { workflow } => {
+                    vec![(true, Feature::Pool), (workflow.keep, Feature::Bucket)]
                 }
                 DeedKind::Regenerate { .. } => {
                     [Feature::Bucket, Feature::Http, Feature::Keys].map(|it| (true, it)).into()

@@ -130,6 +130,9 @@ impl Plan {
                 _ => {}
             }
         }
+        for workflow in self.workflows() {
+            orders[usize::from(workflow.tenant() == Key::TenantA)] += 1;
+        }
         // After healing, each member gets one more job.
         let tenants = [plain.len() as u64 + self.shape.machines(), orders[0], orders[1]];
         tenants.iter().sum::<u64>() + tenants.into_iter().max().unwrap_or(0)
@@ -194,7 +197,7 @@ pub(super) fn rests(context: &Context) -> Result<(), String> {
     let Some(view) = context.newest().filter(|_| context.plan.floods().next().is_some()) else {
         return Ok(());
     };
-    let images = || view.state.jobs().map(|(_, job)| job).filter(|job| job.submit.queue.is_none());
+    let images = || view.state.jobs().map(|(_, job)| job).filter(|job| !job.submit.is_transient());
     let is_due =
         |job: &&Job| !job.phase.is_terminal() && !sizes::waits_for_operator(&view.state, job);
     if let Some(job) = images().find(is_due) {
@@ -215,6 +218,7 @@ pub(super) fn judge(context: &Context) -> Result<(), Broken> {
     };
     let manual = context.plan.deeds.iter().filter_map(|deed| match deed.kind {
         DeedKind::Order { order } if order.purge => Some(id_in_state(orders::FIRST + order.number)),
+        DeedKind::Workflow { workflow } if workflow.purge => Some(id_in_state(workflow.job())),
         _ => None,
     });
     let manual = manual.chain(context.plan.regenerated_jobs().map(id_in_state));

@@ -7,9 +7,10 @@ use super::clock::HostClock;
 use super::engine::{Device, HostEngine};
 use super::features::{Feature, Key};
 use super::files::{Files, Scratch};
-use super::fleet::keys::Keyring;
+use super::fleet::keys::{self, Keyring};
 use super::loaded::Loaded;
 use super::plan::Shape;
+use super::pools::server::PoolEngine;
 use super::sites::{LEARNER, Site};
 use super::{sizes, versions};
 use crate::world::{Failure, SimulatedDisk, SimulatedEntropy};
@@ -21,8 +22,10 @@ use atelier_ports::blob_store::{MemoryShelf, Shelf};
 use atelier_ports::tasks::Group;
 use atelier_ports::{Dial, Entropy, Line, Tree};
 use atelier_state::Digest;
+use atelier_state::features::POOLS;
 use atelier_state::limits::FEATURES;
 use futures_util::FutureExt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -52,6 +55,16 @@ impl Setup {
 /// Returns the `backup.keep_full` of a plan.
 pub(super) fn keep_full(shape: &Shape) -> usize {
     1 + (shape.seed / 2 % 2) as usize
+}
+
+/// Returns the nodes that have an upstream in a plan with a language model or a pool.
+fn upstream_nodes(&Shape { peers, sites, .. }: &Shape) -> RangeInclusive<u64> {
+    if sites.is_some() { LEARNER..=LEARNER } else { peers / 2 + 2..=peers }
+}
+
+fn serves_pool(id: u64, shape: &Shape, setup: &Setup) -> bool {
+    let is_node = upstream_nodes(shape).contains(&id) && !setup.has(Feature::Chat);
+    setup.has(Feature::Pool) && (is_node || shape.pool_workers().contains(&id))
 }
 
 /// Disk, clock and shelf of a machine, and what its peers are told.
@@ -96,6 +109,7 @@ impl Hardware {
         let files =
             setup.scratch.as_ref().map(|it| Files::new(it, &format!("{}-{id}", setup.cluster)));
         let model = match (&files, versions::configured(id, shape)) {
+            _ if serves_pool(id, shape, setup) => Loaded::Pool,
             (Some(files), Some(version)) => Loaded::Configured(Arc::new(files.install(version))),
             (Some(_), None) => Loaded::Nothing,
             (None, _) => Loaded::Unversioned,
@@ -151,15 +165,20 @@ impl Hardware {
     }
 
     fn serves_chat(&self) -> bool {
-        let Shape { peers, sites, .. } = self.shape;
-        let machines = if sites.is_some() { LEARNER..=LEARNER } else { peers / 2 + 2..=peers };
-        self.setup.has(Feature::Chat) && machines.contains(&self.id)
+        self.setup.has(Feature::Chat) && upstream_nodes(&self.shape).contains(&self.id)
+    }
+
+    pub(super) fn serves_pool(&self) -> bool {
+        serves_pool(self.id, &self.shape, &self.setup)
     }
 
     /// Whether it generates images.
     pub(super) fn generates(&self) -> bool {
         let has_engine = self.is_ephemeral() || !self.shape.fleet.is_some_and(|it| it.only_engines);
-        has_engine && self.site() != Some(Site::Witness) && !self.serves_chat()
+        has_engine
+            && self.site() != Some(Site::Witness)
+            && !self.serves_chat()
+            && !self.serves_pool()
     }
 
     /// Lists the machines that it may join through once the peers are gone, newest first.
@@ -202,7 +221,8 @@ impl Hardware {
     /// What a process is told.
     pub(crate) fn config(&self, life: u64) -> Config {
         let mut config = self.basic_config(life);
-        config.engine.model = self.files.as_ref().map(Files::model).unwrap_or_default();
+        let files = self.files.as_ref().filter(|_| !self.serves_pool());
+        config.engine.model = files.map(Files::model).unwrap_or_default();
         if self.is_minimal() {
             return config;
         }
@@ -287,13 +307,16 @@ impl Hardware {
     pub(super) fn worker(&self, life: u64, dial: Arc<dyn Dial>) -> (WorkerParts, WorkerOptions) {
         let clock = Arc::new(self.clock.clone());
         let mut parts = WorkerParts::new(dial, clock, self.entropy(life), self.engine());
-        if let Some(files) = &self.files {
+        if let Some(files) = self.files.as_ref().filter(|_| !self.serves_pool()) {
             let (store, configured) = (files.data().join("models"), files.model());
             parts.models = ModelFiles::Directory { store, configured };
         }
         let has_key =
             self.setup.has(Feature::WorkerKeys) && self.id > *self.shape.workers().start();
         let credential = match has_key {
+            _ if self.serves_pool() && self.id == self.shape.machines() => {
+                Credential::Key(keys::secret(keys::POOL_KEY))
+            }
             true => Credential::Key(self.setup.keyring.secret()),
             false => Credential::ClusterToken(CLUSTER_TOKEN.to_owned()),
         };
@@ -311,6 +334,11 @@ impl Hardware {
     fn engine(&self) -> Option<Arc<dyn Engine>> {
         let is_forgetful = self.plant == Some(Plant::ForgetfulEngine);
         let step = Duration::from_millis(self.shape.step_ms);
+        // A version from before pools has no engine for one.
+        if self.serves_pool() && self.level() >= POOLS {
+            let models = self.shape.pool_models(self.id);
+            return Some(Arc::new(PoolEngine::new(step, self.device.clone(), models)));
+        }
         let engine = HostEngine::new(step, self.device.clone(), is_forgetful);
         self.generates().then(|| Arc::new(engine) as _)
     }

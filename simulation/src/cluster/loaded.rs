@@ -2,6 +2,7 @@
 
 use super::engine::{MADE, STEPS};
 use super::versions::Defect;
+use crate::checkers::pools::POOL;
 use atelier_engine::model_files::ModelFiles;
 use atelier_engine::port::{EngineInfo, EngineState, ImageDefaults};
 use atelier_state::registry::Manifest;
@@ -24,6 +25,8 @@ pub(crate) enum Loaded {
     Stored(Manifest),
     /// The last load failed, for this reason.
     Failed(&'static str),
+    /// It is the pool's server, whose models are no versions.
+    Pool,
 }
 
 impl Loaded {
@@ -44,6 +47,10 @@ impl Loaded {
         if let Loaded::Failed(reason) = self {
             return EngineState::Unfit(format!("{MADE}: {reason}"));
         }
+        if matches!(self, Loaded::Pool) {
+            let (model, serves, files) = (String::new(), Some(POOL.into()), Arc::default());
+            return EngineState::Ready(EngineInfo { class, model, serves, images: None, files });
+        }
         let Some(label) = self.label() else { return EngineState::Loading { bytes: 0, total: 0 } };
         let (manifest, is_stored) = (self.manifest().cloned(), matches!(self, Loaded::Stored(_)));
         let files = match self {
@@ -63,7 +70,7 @@ impl Loaded {
         match self {
             Loaded::Configured(files) => files.manifest.as_ref(),
             Loaded::Stored(manifest) => Some(manifest),
-            Loaded::Unversioned | Loaded::Nothing | Loaded::Failed(_) => None,
+            Loaded::Unversioned | Loaded::Nothing | Loaded::Failed(_) | Loaded::Pool => None,
         }
     }
 }

@@ -8,17 +8,22 @@ use super::chronicle::{Chronicle, Event};
 use super::clients::{self, submission};
 use super::clock::HostClock;
 use super::context::{Context, retry};
-use super::features::{Key, Task};
+use super::features::{Feature, Key, Task};
+use super::fleet::{Fleet, TTL_DEFAULT_S};
 use super::hardware::{Hardware, Setup, address, keep_full};
 use super::network::{Network, SimulatedDial};
 use super::plan::Shape;
+use super::pools::client::check_restored;
 use super::rest::{Broken, id_in_state};
 use super::{Since, backups, orders};
+use crate::checkers::pools::POOL;
 use atelier_backup::{Backup, BucketError, RestoreError, RestoreTarget, restore_into};
 use atelier_client::{Client, JobRequest, Phase as Ended};
+use atelier_fleet::client::RemoteWorker;
 use atelier_peer::peer::Peer;
 use atelier_ports::Log;
 use atelier_ports::tasks::Group;
+use atelier_state::queues::QueueCounts;
 use atelier_state::{NodeId, Phase, State};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -102,6 +107,7 @@ async fn restore(context: &Context, number: u64, is_last: bool) -> Result<bool, 
     }
     node.start().await?;
     node.check_restored(&state).await.map_err(|why| format!("{}: {why}", newest.directory))?;
+    node.finish_workflows(&state).await.map_err(|why| format!("{}: {why}", newest.directory))?;
     let results = context.ledger().results.clone();
     for mut result in results.into_iter().filter(|it| is_last && it.order.keep) {
         // The id may name another run than the one that is archived; the image must still be there.
@@ -214,6 +220,38 @@ impl<'a> Neighbour<'a> {
             return Err("it is open, and the cluster was closed".to_owned());
         }
         Ok(())
+    }
+
+    /// Starts a worker of the pool, and checks that the backup's unfinished workflows end on it.
+    async fn finish_workflows(&self, backup: &State) -> Result<(), String> {
+        let unfinished = backup.jobs().filter(|(_, it)| !it.phase.is_terminal());
+        let unfinished = unfinished.filter(|(_, it)| it.submit.is_workflow()).map(|(id, _)| *id);
+        let unfinished = Vec::from_iter(unfinished);
+        if unfinished.is_empty() {
+            return Ok(());
+        }
+        let fleet = Some(Fleet { workers: 2, ttl_s: TTL_DEFAULT_S, only_engines: false });
+        let live = self.context.plan.shape.clone();
+        let shape =
+            Shape { peers: 1, spares: 0, sites: None, fleet, busy: None, step_ms: 5, ..live };
+        let setup = Setup { features: vec![Feature::Pool], ..Setup::default() };
+        let machine = *shape.pool_workers().start();
+        let hardware = Hardware::new(machine, &shape, &setup, None, self.hardware.clock.clone());
+        let dial = SimulatedDial { network: self.network.clone(), from: address(machine) };
+        let (parts, options) = hardware.worker(1, Arc::new(dial));
+        let ended = |_| async {
+            self.state().filter(|it| it.queue_counts(Some(POOL)) == QueueCounts::default())
+        };
+        let work = async {
+            let worker =
+                RemoteWorker::start(parts, options).await.map_err(|end| end.to_string())?;
+            let state = retry(ended).await;
+            worker.stop().await;
+            state.ok_or("its unfinished workflows do not end".to_owned())
+        };
+        let state = self.group.member(work).await?;
+        let mut jobs = unfinished.iter().filter_map(|id| state.job(*id));
+        jobs.try_for_each(|job| check_restored(self.context, job, shape.pool_models(machine)))
     }
 
     /// Keeps other results under the ids of the live cluster's, and backs up until retention applies.

@@ -10,7 +10,7 @@ use super::features::{Feature, Key, Order, Task};
 use super::files::{self, CONTROLNET, blob_of, lora_name};
 use super::rest::{Broken, Machine, has_expected_image, id_in_state};
 use super::results::{self, Finished};
-use super::{chat, greedy, regeneration, versions};
+use super::{chat, greedy, pools, regeneration, versions};
 use atelier_client::{Accepted, ArchiveState, Author, Client, Error, JobRequest};
 use atelier_engine::text_to_image::{loras_of, pictures_of};
 use atelier_ports::view::View;
@@ -25,7 +25,7 @@ pub(super) const FIRST: u64 = 600_000;
 /// The side of an input image.
 const INPUT_SIDE: u32 = 16;
 
-/// Starts the orders, chat requests, floods and regenerations of a plan.
+/// Starts the orders, chat requests, floods, workflows and regenerations of a plan.
 pub(super) fn play(context: &Arc<Context>) {
     for deed in context.plan.deeds.iter().filter(|deed| deed.kind.needs_cluster_rig()) {
         let pending = context.pending(format!("{:?}", deed.kind));
@@ -45,6 +45,9 @@ pub(super) fn play(context: &Arc<Context>) {
                 }
                 DeedKind::Chat { topic } => chat::ask(&context, machine, topic).await,
                 DeedKind::Flood { flood } => greedy::submit(&context, flood).await,
+                DeedKind::Workflow { workflow } => {
+                    pools::client::play(&context, workflow, machine).await;
+                }
                 DeedKind::Regenerate { regeneration } => {
                     regeneration::play(&context, regeneration, machine).await;
                 }
@@ -321,9 +324,9 @@ impl<'a> Customer<'a> {
     }
 }
 
-/// Whether an attempt failed because no node supplied its LoRA or input image.
+/// Whether an attempt failed because no node supplied its LoRA or an input.
 pub(super) fn lacks_input(error: &str) -> bool {
-    error.contains("cannot fetch a LoRA") || error.contains("cannot fetch an input image")
+    error.contains("cannot fetch a LoRA") || error.contains("cannot fetch an input")
 }
 
 /// Returns a different input image for each number.

@@ -133,6 +133,7 @@ impl Plan {
         self.check_sites()?;
         self.check_features()?;
         self.check_fleet()?;
+        self.check_pool()?;
         self.check_retention()?;
         let befallen = self.faults.iter().flat_map(|fault| fault.kind.machines());
         for machine in befallen.chain(self.acts.iter().flat_map(|act| act.kind.machines())) {
@@ -232,7 +233,9 @@ impl Plan {
             return Err("this rig has no model versions; the cluster rig does".to_owned());
         }
         if self.deeds.iter().any(|deed| deed.kind.needs_cluster_rig()) {
-            return Err("this rig has no orders, chat or floods; the cluster rig does".to_owned());
+            return Err(
+                "this rig has no orders, chat, workflows or floods; the cluster rig does".into()
+            );
         }
         if let Some(act) = self.acts.iter().find(|act| !act.kind.is_a_call()) {
             let name = act.kind.name();

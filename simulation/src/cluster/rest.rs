@@ -122,7 +122,7 @@ impl<'a, M: Machine> Rest<'a, M> {
     fn versions_rest(&self, members: &[&Arc<M>]) -> Result<(), String> {
         let peer = members.first().and_then(|host| host.peer());
         let Some(peer) = peer.filter(|_| self.plan.shape.versioned) else { return Ok(()) };
-        let ephemeral = self.machines.iter().filter(|host| host.has_worker());
+        let ephemeral = self.machines.iter().filter(|host| host.has_worker() && host.generates());
         let workers = members.iter().copied().filter(|host| host.generates()).chain(ephemeral);
         let loaded = workers.map(|host| (self.onlooker.node_of(host.id()), host.model()));
         let view = peer.raft().view().borrow().clone();

@@ -23,7 +23,9 @@ use super::site_monitor::SiteMonitor;
 use super::sites::Site;
 use super::versions::{self, Defect};
 use super::{Plant, Run, Since};
-use super::{backups, deeds, greedy, intruder, neighbours, orders, regeneration, results, tasks};
+use super::{
+    backups, deeds, greedy, intruder, neighbours, orders, pools, regeneration, results, tasks,
+};
 use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
 use crate::checkers::raft::Glance;
@@ -141,6 +143,8 @@ impl Rig {
         hosts.iter().for_each(|host| host.hardware.device.heal());
         context.bucket().inspect(|bucket| bucket.set_latency(FAST_MS));
         self.converge().await?;
+        pools::judge(&context).await?;
+        self.converge().await?;
         greedy::judge(&context)?;
         self.rest().judge_members(self.desk.belongs())?;
         self.rest().judge()?;
@@ -190,6 +194,7 @@ impl Rig {
             let sites_rest = |()| self.sites.as_ref().map_or(Ok(()), SiteMonitor::rests);
             let rests = self.rest().rests().and_then(|()| self.context.rests());
             let rests = rests.and_then(|()| fleet::rests(&self.context));
+            let rests = rests.and_then(|()| pools::rests(&self.context));
             let rests = rests.and_then(|()| greedy::rests(&self.context));
             let Err(why) = rests.and_then(sites_rest) else { return Ok(()) };
             if Instant::now() >= rest_by {

@@ -46,7 +46,10 @@ impl Served {
                 }
                 self.count("a candidate gets a lease", is_candidate);
             }
-            (Command::TooLarge(fail, _), Reply::Done) => {
+            (
+                Command::TooLarge(fail, _) | Command::EndAttempt(fail, Cause::Capacity),
+                Reply::Done,
+            ) => {
                 is_forgiven = after.job(fail.job).is_some_and(|job| job.phase != Phase::Failed);
                 self.forgiven.extend(is_forgiven.then_some(fail.job));
             }

@@ -65,7 +65,7 @@ impl Workers for Context {
     fn has_failed(&self, node: NodeId) -> bool {
         let hardware = &self.host(self.onlooker.machine_of(node.0)).hardware;
         // The failures of a language model's server are not recorded.
-        !hardware.generates() || hardware.device.has_failed()
+        !(hardware.generates() || hardware.serves_pool()) || hardware.device.has_failed()
     }
 }
 

@@ -8,7 +8,7 @@ use super::files::{CONTROLNET, controlnet, lora, lora_name};
 use super::fleet::{dishonest, keys};
 use super::rest::Machine;
 use super::sites::Site;
-use super::{intruder, rollouts};
+use super::{intruder, pools, rollouts};
 use atelier_client::{AnonymousAccess, Author, Client, Error, KeyRole, MutePlan, NewKey};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::control_nets_client::ControlNetsClient;
@@ -98,6 +98,10 @@ impl Operator {
             Task::Drill { site, for_s } => self.drill(site, Duration::from_secs(for_s)).await,
             Task::ReplaceWorkerKey => {
                 keys::replace(context).await;
+                Some(true)
+            }
+            Task::ListTenants { both } => {
+                pools::list_tenants(context, both).await;
                 Some(true)
             }
             Task::AdmitDishonestWorker(for_s) => {

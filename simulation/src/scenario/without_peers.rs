@@ -90,6 +90,7 @@ fn done(deed: &cluster::Deed, wished_ms: impl Fn(u64) -> Option<u64>) -> Option<
         DeedKind::Order { .. }
         | DeedKind::Chat { .. }
         | DeedKind::Flood { .. }
+        | DeedKind::Workflow { .. }
         | DeedKind::Regenerate { .. } => return None,
         DeedKind::Watch { .. } | DeedKind::ReadSettings | DeedKind::Set { .. } => return None,
     };

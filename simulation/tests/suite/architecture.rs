@@ -61,7 +61,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     // `proto`: the operator registers model versions that have no files to upload.
     (
         "simulation",
-        "backup client clock cluster engine fleet net peer ports proto raft state storage",
+        "backup client clock cluster engine fleet net peer ports proto raft state storage workflow",
         "testing",
     ),
     ("clock", "", ""),

@@ -14,6 +14,7 @@ mod legacy;
 mod linear;
 mod mutants;
 mod operations;
+mod pools;
 mod ports;
 mod process;
 mod raft;

@@ -15,6 +15,7 @@
 //! | workers-that-come-and-go | written by hand: the only engines are on ephemeral workers, which stop and then vanish together |
 //! | a-worker-whose-node-fails | written by hand: during long jobs, a worker loses its node, and then each node fails in turn |
 //! | a-revoked-key-and-a-dishonest-worker | written by hand: the workers' key is replaced while jobs run, and a worker with its own key abuses the leases of the others |
+//! | a-pool-of-unequal-servers | written by hand: workflows for every model, while the leader and a server fail; one that waits is backed up and restored |
 //! | a-greedy-tenant | written by hand: one tenant exceeds the retention limit with images, and then with cancelled jobs |
 //! | workers-of-two-sizes | written by hand: one batch fits only the large worker, and one fits none |
 //! | a-busy-cluster | written by hand: at its retention limit and with a slow bucket, a cluster without workers is moved to new machines |

@@ -1,6 +1,7 @@
 //! The blobs that a state needs.
 
 use atelier_engine::text_to_image::{loras_of, pictures_of};
+use atelier_state::mutants::FeatureBug;
 use atelier_state::registry::{Blob, Version};
 use atelier_state::{Archive, Digest, Job, JobId, Phase, State};
 use std::fmt;
@@ -93,7 +94,8 @@ fn of_job(job: &Job) -> Vec<Need> {
     let (id, kind, parameters) = (job.id(), &job.submit.kind, &job.submit.parameters);
     let care = if job.archive == Archive::Archived { Care::BackedUp } else { Care::Replicated };
     let results = job.artifacts.iter().map(|it| Need::image(it.digest, Owner::Result(id), care));
-    let inputs = pictures_of(kind, parameters).into_iter();
+    let omits_request = job.submit.is_workflow() && FeatureBug::WorkflowRequestUnneeded.is_on();
+    let inputs = pictures_of(kind, parameters).into_iter().skip(omits_request.into());
     let inputs = inputs.map(|input| Need::image(input, Owner::Input(id), Care::Replicated));
     let mut needs: Vec<Need> = results.chain(inputs).collect();
     let care = match job.phase {

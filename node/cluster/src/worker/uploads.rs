@@ -9,6 +9,7 @@ use atelier_engine::port::Output;
 use atelier_ports::Clock;
 use atelier_ports::blob_store::ShelfError;
 use atelier_state::ArtifactRef;
+use atelier_state::mutants::FeatureBug;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
@@ -38,8 +39,11 @@ impl Uploads {
     pub(super) async fn store_result(
         &self,
         lease: LeaseKey,
-        files: Vec<Output>,
+        mut files: Vec<Output>,
     ) -> Result<Vec<ArtifactRef>, KeepError> {
+        if FeatureBug::WorkflowFilesReordered.is_on() && files.len() > 2 {
+            files.swap(0, 1);
+        }
         let store = |file: Output| async move {
             let artifact = self.store(Some(lease), file.media_type, file.data).await?;
             Ok::<_, KeepError>((artifact, self.clock.now()))

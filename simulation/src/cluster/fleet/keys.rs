@@ -1,5 +1,6 @@
 //! The worker keys that the operator issues and revokes.
 
+use crate::checkers::pools::POOL;
 use crate::cluster::clients::Reach;
 use crate::cluster::context::Context;
 use crate::cluster::features::Feature;
@@ -19,6 +20,9 @@ const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// Between two attempts. A key may have to wait for an upgrade.
 const PAUSE: Duration = Duration::from_secs(2);
 
+/// The number of the key that is confined to the pool.
+pub(in crate::cluster) const POOL_KEY: u64 = 999_999;
+
 /// The key that the supervisor passes to the workers.
 #[derive(Default)]
 pub(crate) struct Keyring {
@@ -35,7 +39,7 @@ impl Keyring {
 }
 
 /// Returns a different key for each number.
-pub(super) fn secret(number: u64) -> String {
+pub(in crate::cluster) fn secret(number: u64) -> String {
     let mut random = [0; KEY_RANDOM_BYTES];
     blake3::Hasher::new().update(name(number).as_bytes()).finalize_xof().fill(&mut random);
     new_key(&random)
@@ -45,11 +49,14 @@ fn name(number: u64) -> String {
     format!("workers-{number}")
 }
 
-/// Issues the first key, if the plan has worker keys.
+/// Issues the first key if the plan has worker keys, and the pool's if it has one.
 pub(super) async fn issue(context: Arc<Context>) {
     if context.setup.has(Feature::WorkerKeys) {
         let _turn = context.setup.keyring.operator.lock().await;
         create(&context, 0).await;
+    }
+    if context.setup.has(Feature::Pool) {
+        create(&context, POOL_KEY).await;
     }
 }
 
@@ -69,6 +76,7 @@ pub(super) async fn create(context: &Context, number: u64) {
         name: name(number),
         role: "worker".to_owned(),
         fingerprint: fingerprint.to_string(),
+        pool: if number == POOL_KEY { POOL.to_owned() } else { String::new() },
         ..Default::default()
     };
     for attempt in 0.. {
