@@ -1,5 +1,6 @@
 //! The deciders against random worlds, and against a model of what they promise.
 
+mod pools;
 mod retention;
 mod rollouts;
 mod timed;

@@ -23,6 +23,7 @@ mod blame;
 mod cluster;
 mod fleet;
 mod level;
+mod pools;
 mod regions;
 mod registry;
 mod served;

@@ -6,6 +6,7 @@ mod blame;
 mod fleet;
 mod level;
 mod order;
+mod pools;
 mod properties;
 mod regions;
 mod registry;

@@ -1,6 +1,7 @@
 //! Random commands, sensible and absurd: every step is audited, and what must be equal is.
 
 mod commands;
+mod pools;
 mod regions;
 mod registry;
 mod served;
@@ -9,6 +10,7 @@ mod workers;
 use crate::story::apply_audited;
 use atelier_state::auth::Caller;
 use atelier_state::limits::FEATURES;
+use atelier_state::pools::{PoolChange, Protocol};
 use atelier_state::registry::{RegistryChange, RolloutStep};
 use atelier_state::{
     AllocateNode, ArtifactRef, Assign, Author, Cancel, Command, Complete, Digest, Expire, Fail,
@@ -83,7 +85,7 @@ proptest! {
     }
 
     #[test]
-    fn placement_in_several_queues_is_accepted(steps in served::steps()) {
+    fn placement_in_several_queues_is_accepted(steps in prop_oneof![served::steps(), pools::steps()]) {
         let mut state = play(&steps, |_, _| {});
         let (index, alive) = (LogIndex(state.applied().0 + 1), (0..6).map(NodeId).collect());
         for assign in place(&state, &alive, 9) {
@@ -250,6 +252,8 @@ enum Op {
     Metered(atelier_state::usage::Consumption, Box<Op>),
     /// The incarnation is the node's, at least 1, plus and minus these.
     Register(RegisterNode, u64, u64),
+    /// A registration, as that of a pool's worker.
+    InPool(Protocol, Box<Op>),
     /// The expected version is the present one, plus this.
     Set(Vec<SettingChange>, u64),
     /// A step of the current or last rollout.
@@ -279,14 +283,8 @@ impl Op {
                 Command::Assign(Assign { job, node, incarnation })
             }
             Op::Complete(job, token, artifacts) => {
-                let token = token.of(state, job);
-                Command::Complete(Complete {
-                    job,
-                    token,
-                    artifacts,
-                    finished_ms: 7,
-                    warnings: Vec::new(),
-                })
+                let (token, warnings) = (token.of(state, job), Vec::new());
+                Command::Complete(Complete { job, token, artifacts, finished_ms: 7, warnings })
             }
             Op::Fail(job, token, error, permanent) => {
                 let token = token.of(state, job);
@@ -321,6 +319,10 @@ impl Op {
                 let incarnation = known.saturating_add(more).saturating_sub(less);
                 Command::RegisterNode(RegisterNode { incarnation, ..register })
             }
+            Op::InPool(protocol, op) => match op.command(state) {
+                Command::RegisterNode(it) => Command::pools(PoolChange::Register(it, protocol)),
+                other => other,
+            },
             Op::Set(changes, more) => {
                 let expected_version = state.settings_version() + more;
                 let author = Author { who: "ann".to_owned(), ..Author::default() };
@@ -359,6 +361,7 @@ fn any_steps() -> impl Strategy<Value = Vec<Step>> {
         registry::steps(),
         regions::steps(),
         served::steps(),
+        pools::steps(),
         commands::steps(),
         workers::steps()
     ]

@@ -3,6 +3,7 @@
 //! Each command is an entry of its own, from index 1; a line that starts with `+` joins the entry
 //! before. The audit runs after every command.
 
+use atelier_state::pools::{Pool, PoolChange, Protocol};
 use atelier_state::{
     AllocateNode, ArtifactRef, Assign, Author, Cancel, Command, Complete, Digest, Expire, Fail,
     FencingToken, Forget, ForgetKeys, Job, JobId, LogIndex, Node, NodeId, NoteAct, Phase,
@@ -97,6 +98,7 @@ impl Story {
             "node" => state.node(line.node(1)).map_or("none".to_owned(), |it| {
                 format!("draining {} witness {} labels {:?}", it.draining, it.witness, it.labels)
             }),
+            "pools" => join(state.pools().map(|(name, pool)| pool_text(name, pool))),
             "digest" => state.digest().to_string(),
             "position" => format!("{:?}", state.position(line.job(1))),
             "holders" => {
@@ -149,13 +151,7 @@ impl<'a> Line<'a> {
                 incarnation: self.number("incarnation", 1),
             }),
             "complete" => Command::Complete(self.complete()),
-            "fail" => Command::Fail(Fail {
-                job: self.job(1),
-                token: self.token(),
-                error: self.text("error", "oom"),
-                permanent: self.0.contains(&"permanent"),
-                finished_ms: self.number("ms", 2_000),
-            }),
+            "fail" => Command::Fail(self.fail()),
             "revoke" => Command::Revoke(Revoke {
                 job: self.job(1),
                 token: self.token(),
@@ -193,8 +189,52 @@ impl<'a> Line<'a> {
             "remove" => {
                 Command::RemoveNode(RemoveNode { node: self.node(1), author: self.author() })
             }
+            _ => return self.pool_command(),
+        })
+    }
+
+    /// The protocol is `comfyui`, and a workflow's pool is `studio`, unless an option names another.
+    fn pool_command(&self) -> Option<Command> {
+        let protocol = Protocol::parse(&self.text("protocol", "comfyui")).expect("a protocol");
+        Some(match self.verb() {
+            "add-pool" => {
+                Command::pools(PoolChange::Add(self.0[1].into(), protocol, self.author()))
+            }
+            "remove-pool" => Command::pools(PoolChange::Remove(self.0[1].into(), self.author())),
+            "join" => Command::pools(PoolChange::Register(self.register(), protocol)),
+            "catalog" => {
+                let (digest, media_type) = (digest(self.0[2]), "application/json".to_owned());
+                let catalog =
+                    ArtifactRef { digest, bytes: 9, media_type, holders: vec![NodeId(1)] };
+                Command::pools(PoolChange::ReportCatalog(self.node(1), catalog))
+            }
+            "workflow" => {
+                let queue = Some(self.text("queue", "studio").into());
+                Command::Submit(Submit { kind: protocol.kind().into(), queue, ..self.submit() })
+            }
+            "lack" => Command::TooLarge(self.fail(), 0),
+            "list" => Command::SetSettings(self.change_list()),
             _ => return None,
         })
+    }
+
+    /// `list v0 pools.tenants.studio +acme -beta`
+    fn change_list(&self) -> SetSettings {
+        let change = |word: &&str| SettingChange {
+            key: format!("{}={}", self.0[2], &word[1..]),
+            value: word.starts_with('+').then_some(SettingValue::Flag(true)),
+        };
+        SetSettings { changes: self.0[3..].iter().map(change).collect(), ..self.set_settings() }
+    }
+
+    fn fail(&self) -> Fail {
+        Fail {
+            job: self.job(1),
+            token: self.token(),
+            error: self.text("error", "oom"),
+            permanent: self.0.contains(&"permanent"),
+            finished_ms: self.number("ms", 2_000),
+        }
     }
 
     fn set_archive(&self, archive: atelier_state::Archive) -> Command {
@@ -345,6 +385,11 @@ fn node_name(node: &NodeId) -> String {
 
 fn node_text(id: NodeId, node: &Node) -> String {
     format!("n{id}#{}/{}", node.incarnation, node.slots)
+}
+
+fn pool_text(name: &str, pool: &Pool) -> String {
+    let catalogs = pool.catalogs.iter().map(|(id, it)| format!("n{id}={}", char::from(it.0[0])));
+    format!("{name}:{}[{}]", pool.protocol, Vec::from_iter(catalogs).join(" "))
 }
 
 fn phase_text(job: &Job) -> String {

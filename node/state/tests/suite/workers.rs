@@ -21,6 +21,12 @@ pub(crate) fn create_key(id: u8, name: &str) -> Command {
     Command::ChangeFleet(FleetChange::CreateKey(key, Author::default()))
 }
 
+pub(crate) fn create_pool_key(id: u8, name: &str, pool: &str) -> Command {
+    let mut key = WorkerKey::new(id.into(), name.to_owned(), 1, 0, Digest([id; 32]));
+    key.pool = Some(pool.to_owned());
+    Command::ChangeFleet(FleetChange::CreateKey(key, Author::default()))
+}
+
 pub(crate) fn revoke_key(id: u64) -> Command {
     Command::ChangeFleet(FleetChange::RevokeKey(id, Author::default()))
 }
@@ -43,11 +49,11 @@ fn create_api_key(id: u8, name: &str) -> Command {
     Command::ChangeAuth(Box::new(create))
 }
 
-fn by(worker: NodeId, command: Command) -> Command {
+pub(crate) fn by(worker: NodeId, command: Command) -> Command {
     Command::OnBehalfOf(Caller::Worker(worker), Box::new(command))
 }
 
-fn id_of(reply: Reply) -> NodeId {
+pub(crate) fn id_of(reply: Reply) -> NodeId {
     let Reply::NodeAllocated { node } = reply else { panic!("expected an id, got {reply:?}") };
     node
 }
@@ -75,7 +81,7 @@ fn busy_worker(rig: &mut Rig, key: Option<u64>, job: u64) -> NodeId {
     worker
 }
 
-fn is_invalid(reply: &Reply) -> bool {
+pub(crate) fn is_invalid(reply: &Reply) -> bool {
     matches!(reply, Reply::Refused(Refusal::Invalid(_)))
 }
 
@@ -217,7 +223,12 @@ fn a_snapshot_with_a_worker_whose_key_is_gone_is_refused() {
 
 /// Plants the effect of one command as that of another.
 #[track_caller]
-fn found(before: &State, claimed: &Command, real: &Command, plant: fn(&mut Snapshot)) -> Invariant {
+pub(crate) fn found(
+    before: &State,
+    claimed: &Command,
+    real: &Command,
+    plant: fn(&mut Snapshot),
+) -> Invariant {
     let mut after = before.clone();
     let reply = after.apply(LogIndex(before.applied().0 + 1), real);
     assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");

@@ -66,6 +66,7 @@ pub(super) fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS
         ("TooLarge", ends(Just(None).boxed())),
         ("SetArchiveOf", fenced_archive_changes().boxed()),
         ("Delete", vec((job(), 0..8_u64), 0..3).prop_map(Op::Delete).boxed()),
+        ("ChangePools", super::pools::changes().boxed()),
     ]
 }
 

@@ -3,10 +3,11 @@
 use super::commands::generators;
 use super::{Op, Step, node, op, play, submit};
 use crate::story::apply_audited;
-use crate::workers::{ADDRESS, create_key, enroll, revoke_key};
+use crate::workers::{ADDRESS, create_key, create_pool_key, enroll, revoke_key};
 use atelier_state::auth::Caller;
 use atelier_state::fleet::FleetChange;
 use atelier_state::limits::FEATURES;
+use atelier_state::pools::PoolChange;
 use atelier_state::regions::RegionsChange;
 use atelier_state::registry::RegistryChange;
 use atelier_state::{Command, JobId, LogIndex, NodeId, RaiseFeatures, Reply, State};
@@ -44,12 +45,17 @@ pub(super) fn changes() -> impl Strategy<Value = Command> {
     prop_oneof![
         4 => (proptest::option::of(1..4_u64), 0..9_u64).prop_map(|(key, nonce)| enroll(key, nonce)),
         2 => (1..4_u8, 1..4_u8).prop_map(|(id, name)| create_key(id, &format!("key-{name}"))),
+        1 => (1..4_u8).prop_map(|id| create_pool_key(id, &format!("key-{id}"), "studio")),
         1 => (1..4_u64).prop_map(revoke_key),
     ]
 }
 
 fn by(worker: NodeId, mut op: Op) -> Op {
-    if let Op::Register(register, ..) = &mut op {
+    let inner = match &mut op {
+        Op::InPool(_, inner) => &mut **inner,
+        other => other,
+    };
+    if let Op::Register(register, ..) = inner {
         ADDRESS.clone_into(&mut register.address);
     }
     Op::OnBehalfOf(Caller::Worker(worker), op.into())
@@ -61,6 +67,9 @@ fn is_work(command: &Command) -> bool {
         Command::Metered(_, command) => matches!(**command, Command::Complete(_)),
         Command::ChangeFleet(change) => {
             matches!(change, FleetChange::ReportMemory(..) | FleetChange::SetDefaults(..))
+        }
+        Command::ChangePools(it) => {
+            matches!(**it, PoolChange::Register(..) | PoolChange::ReportCatalog(..))
         }
         Command::ChangeRegions(it) => matches!(it.change, RegionsChange::Report(..)),
         Command::ChangeRegistry(it) => matches!(it.change, RegistryChange::Report(..)),
