@@ -2,6 +2,8 @@
 
 mod cache;
 mod catalog;
+#[cfg(test)]
+mod invariants;
 mod union;
 
 pub use catalog::Catalog;

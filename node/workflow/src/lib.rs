@@ -14,6 +14,8 @@
 mod error;
 mod graph;
 mod input_name;
+#[cfg(test)]
+mod invariants;
 pub mod json;
 mod manifest;
 pub mod media;

@@ -112,10 +112,11 @@ fn unite_class(own: &RawValue, other: &RawValue) -> Option<Json> {
     };
     let (mut class, others) = (object(own)?, sections(&object(other)?)?);
     let others = others.0.iter().flat_map(|(_, inputs)| &inputs.0);
-    let others: BTreeMap<&String, &Json> = others.map(|(name, input)| (name, input)).collect();
+    let mut others: BTreeMap<&String, &Json> = others.map(|(name, input)| (name, input)).collect();
     let mut own = sections(&class)?;
     for (name, input) in own.0.iter_mut().flat_map(|(_, inputs)| &mut inputs.0) {
-        if let Some(merged) = others.get(&*name).and_then(|other| unite_choices(input, other)) {
+        // Each is used once, or sections with the same input would multiply its choices.
+        if let Some(merged) = others.remove(&*name).and_then(|other| unite_choices(input, other)) {
             *input = merged;
         }
     }
