@@ -24,7 +24,8 @@ const HASHED: &str = "/assets/";
 
 /// Nothing from elsewhere, and nothing inline; previews come as `data:`, a picture to be copied as `blob:`.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; \
-                      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+                      media-src 'self' blob:; connect-src 'self'; base-uri 'none'; form-action 'none'; \
+                      frame-ancestors 'none'";
 
 /// The files of this build's page.
 fn files() -> &'static [(&'static str, &'static [u8])] {

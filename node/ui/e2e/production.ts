@@ -23,6 +23,8 @@ export interface Cluster {
   /** Of the tenant `app`. */
   generate_key: string;
   node(action: "kill" | "stop" | "start", id: number | "storage"): Promise<void>;
+  /** Adds the pool `studio`, with one ComfyUI server, for the tenant `app`. */
+  addPool(): Promise<void>;
   /** Runs `atelier` with the admin key, expects success, and returns its output. */
   cli(...args: string[]): Promise<string>;
 }
@@ -77,8 +79,9 @@ async function runCluster(use: (cluster: Cluster) => Promise<void>): Promise<voi
     return read();
   };
   await use({
-    ...(await read<Omit<Cluster, "node" | "cli">>()),
+    ...(await read<Omit<Cluster, "node" | "addPool" | "cli">>()),
     node: async (action, id) => void (await run(action, String(id))),
+    addPool: async () => void (await run("pool")),
     cli: async (...args) => {
       const { code, out, text } = await run("cli", ...args);
       expect(code, text).toBe(0);

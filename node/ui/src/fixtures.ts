@@ -47,6 +47,6 @@ export function takes(changes: Partial<Takes> = {}): Takes {
 export function queue(changes: Partial<Queue> = {}): Queue {
   return {
     queued: 0, delayed: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0, forgotten: 0, paused: false,
-    jobs_max: 100, tenant_jobs_max: 0, priorities: [], tenants: [], served: [], ...changes,
+    jobs_max: 100, tenant_jobs_max: 0, priorities: [], tenants: [], served: [], pools: [], ...changes,
   };
 }

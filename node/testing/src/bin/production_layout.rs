@@ -2,9 +2,10 @@
 //!
 //! It prints its URLs and keys as one line of JSON. It then reads a command from each line of standard
 //! input, and responds with one line: `["kill", NODE]`, `["stop", NODE]`, `["start", NODE]` or
-//! `["cli", ARGUMENT...]`. `"storage"` in place of a node kills or starts MinIO. At the end of the input,
-//! it stops its processes and deletes its files.
+//! `["cli", ARGUMENT...]`. `"storage"` in place of a node kills or starts MinIO. `["pool"]` adds a pool with
+//! one ComfyUI server. At the end of the input, it stops its processes and deletes its files.
 
+use atelier_testing::comfyui::{ComfyUi, Options};
 use atelier_testing::{Model, Production, eventually, free_ports, write_controlnet};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -32,8 +33,18 @@ fn main() {
         "generate_key": cluster.app_key,
     });
     println!("{layout}");
+    let mut pool = Vec::new();
     for line in std::io::stdin().lines().map_while(Result::ok) {
         let words: Vec<String> = serde_json::from_str(&line).expect("an array of strings");
+        if words == ["pool"] {
+            let server = ComfyUi::start(Options::default()).expect("`make setup` has been run");
+            pool.push((
+                cluster.start_pool_worker("pool", &cluster.add_pool(), &server, &[]),
+                server,
+            ));
+            println!("{{}}");
+            continue;
+        }
         println!("{}", run(&mut cluster, &words.iter().map(String::as_str).collect::<Vec<_>>()));
     }
 }

@@ -31,7 +31,7 @@ export function transferLeader(to: number): string {
   return line("cluster", "transfer-leader", ...(to > 0 ? ["--to", String(to)] : []));
 }
 
-export function setConfig(set: Record<string, SettingValue | null>, version: number, why: string): string {
+export function setConfig(set: Record<string, SettingValue | string | null>, version: number, why: string): string {
   const pairs = Object.entries(set).map(([key, value]) => quoted(`${key}=${value ?? "default"}`));
   return line("config", "set", ...pairs, "--expect-version", String(version), ...reason(why));
 }

@@ -1,6 +1,7 @@
 /** The Cluster page: its panels, and the sources that they read. */
 
 import { may } from "../access";
+import { PoolsPanel } from "../pools/panel";
 import { t } from "../texts";
 import { AttentionPanel } from "./attention-panel";
 import { BackupsPanel } from "./backups-panel";
@@ -34,6 +35,7 @@ export function ClusterPage() {
       <AttentionPanel />
       <MembersPanel />
       <WorkersPanel />
+      <PoolsPanel />
       <RegionsPanel />
       <ModelsPanel />
       <div class="halves">

@@ -103,7 +103,13 @@ function Row({ entry }: { entry: Schemas["Key"] }) {
       </th>
       <td data-name={texts.role}>{role}</td>
       <td data-name={texts.tenant}>
-        {tenant ? <JobsLink tenant={tenant}>{tenant}</JobsLink> : texts.none}
+        {tenant ? (
+          <JobsLink tenant={tenant}>{tenant}</JobsLink>
+        ) : entry.pool ? (
+          texts.onlyForPool(entry.pool)
+        ) : (
+          texts.none
+        )}
       </td>
       <td data-name={texts.keyCreated}>{moment(created_ms, now, locale.value)}</td>
       <td data-name={texts.keyExpires}>

@@ -2,7 +2,9 @@
 
 import { may } from "../access";
 import { bytes, count, engineName, model } from "../format";
+import { queueOf } from "../jobs/filters";
 import { JobsLink } from "../jobs/link";
+import { captionOf } from "../pools/files";
 import { locale, t } from "../texts";
 import type { Cluster, Member } from "../wire";
 import { askDrain, askTransfer } from "./acts";
@@ -64,7 +66,7 @@ function Row({ told, member, placed }: { told: Cluster; member: Member; placed: 
   return (
     <tr>
       <th scope="row" class="number" data-name={t.value.member}>
-        <JobsLink node={String(member.node)} served_model={member.serves ?? ""}>{member.node}</JobsLink>
+        <JobsLink node={String(member.node)} {...queueOf(member)}>{member.node}</JobsLink>
       </th>
       <td class="fixed" data-name={t.value.state}>
         <Liveness told={told} member={member} />
@@ -131,10 +133,10 @@ function Draws({ member }: { member: Member }) {
   const jobs = running.seen.value.data?.jobs.filter((job) => job.node === member.node) ?? [];
   return (
     <>
-      <JobsLink phase="running" node={String(member.node)} served_model={member.serves ?? ""}>
+      <JobsLink phase="running" node={String(member.node)} {...queueOf(member)}>
         <span class="fixed" title={t.value.slotsOf(member.leases, member.slots)}>{member.leases} / {member.slots}</span>
       </JobsLink>
-      {jobs[0] && <span class="one-line" title={jobs.map((job) => job.prompt).join("\n")}>{jobs[0].prompt}</span>}
+      {jobs[0] && <span class="one-line" title={jobs.map(captionOf).join("\n")}>{captionOf(jobs[0])}</span>}
     </>
   );
 }

@@ -3,6 +3,7 @@
 import { useSignal } from "@preact/signals";
 import { may } from "../access";
 import { bytes, count, engineName } from "../format";
+import { queueOf } from "../jobs/filters";
 import { JobsLink } from "../jobs/link";
 import { locale, t } from "../texts";
 import type { Cluster, Member } from "../wire";
@@ -97,7 +98,7 @@ function Row({ current, worker: { member, state } }: { current: Cluster; worker:
   return (
     <tr>
       <th scope="row" data-name={texts.member}>
-        <JobsLink node={String(node)} served_model={member.serves ?? ""}>
+        <JobsLink node={String(node)} {...queueOf(member)}>
           {node}
         </JobsLink>
       </th>

@@ -3,6 +3,7 @@
 import { useEffect } from "preact/hooks";
 import { count } from "../format";
 import { whileVisible } from "../parts/visible";
+import { captionOf } from "../pools/files";
 import { locale, t } from "../texts";
 import { adopt, lookForOthers, others } from "./jobs";
 import { track, words } from "./tracked";
@@ -20,9 +21,9 @@ export function Others() {
       <ul>
         {jobs.map((job) => (
           <li key={job.id}>
-            <span class="others-prompt">{job.prompt}</span>
+            <span class="others-prompt">{captionOf(job)}</span>
             <span class="hint">{words(track(job.id, job), t.value)}</span>
-            <button type="button" class="quiet" onClick={() => adopt(job)} aria-label={`${t.value.follow}: ${job.prompt}`}>
+            <button type="button" class="quiet" onClick={() => adopt(job)} aria-label={`${t.value.follow}: ${captionOf(job)}`}>
               {t.value.follow}
             </button>
           </li>

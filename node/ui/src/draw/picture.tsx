@@ -5,6 +5,8 @@ import { useState } from "preact/hooks";
 import { artifactUrl } from "../api";
 import { THUMBNAIL_SIDE } from "../gallery/tiles";
 import { useImageUrl } from "../parts/image-url";
+import { FileLabel } from "../pools/file-label";
+import { captionOf, isConvertible } from "../pools/files";
 import { t } from "../texts";
 import type { Tile } from "./gallery-state";
 
@@ -16,14 +18,16 @@ export const opened = signal<Tile | null>(null);
 
 export function PictureButton({ tile }: { tile: Tile }) {
   const { job, picture } = tile;
-  const { src, isLost, onError } = useImageUrl(picture.url, THUMBNAIL_SIDE);
+  const { src, isLost, onError } = useImageUrl(isConvertible(picture) ? picture.url : "", THUMBNAIL_SIDE);
   // A job of the model's default size does not name it; the picture does, once it is there.
   const [shape, setShape] = useState(job.width > 0 && job.height > 0 ? job.width / job.height : 1);
   const ratio = Math.min(Math.max(shape, SHAPE_MIN), 1 / SHAPE_MIN);
   return (
-    <button type="button" class="tile" aria-label={t.value.openPicture(job.prompt)} title={job.prompt}
+    <button type="button" class="tile" aria-label={t.value.openPicture(captionOf(job))} title={captionOf(job)}
       style={{ "--shape": ratio.toFixed(3) }} onClick={() => (opened.value = tile)}>
-      {isLost ? (
+      {!isConvertible(picture) ? (
+        <FileLabel file={picture} />
+      ) : isLost ? (
         <span class="hint">{t.value.pictureGone}</span>
       ) : (
         <img src={src} alt="" loading="lazy" decoding="async" onError={onError}

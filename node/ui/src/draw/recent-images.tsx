@@ -5,6 +5,8 @@ import { THUMBNAIL_SIDE, tileKey } from "../gallery/tiles";
 import { useImageUrl } from "../parts/image-url";
 import { Problem } from "../parts/problem";
 import { whileVisible } from "../parts/visible";
+import { FileLabel } from "../pools/file-label";
+import { captionOf, isConvertible } from "../pools/files";
 import { t, whyOf } from "../texts";
 import { arrowStep, sameImage } from "../viewer/navigation";
 import { currentImage, livePreview, picked } from "./current-image";
@@ -53,17 +55,22 @@ interface Props {
 }
 
 function RecentImage({ tile, isCurrent, isTabStop }: Props) {
-  const { src, onError } = useImageUrl(tile.picture.url, THUMBNAIL_SIDE);
+  const hasThumbnail = isConvertible(tile.picture);
+  const { src, onError } = useImageUrl(hasThumbnail ? tile.picture.url : "", THUMBNAIL_SIDE);
   return (
     <button
       type="button"
-      title={tile.job.prompt}
-      aria-label={t.value.recentShow(tile.job.prompt, tile.picture.seed)}
+      title={captionOf(tile.job)}
+      aria-label={t.value.recentShow(captionOf(tile.job), tile.picture.seed)}
       aria-current={isCurrent}
       tabIndex={isTabStop ? 0 : -1}
       onClick={() => (picked.value = tile)}
     >
-      <img src={src} alt="" loading="lazy" decoding="async" onError={onError} />
+      {hasThumbnail ? (
+        <img src={src} alt="" loading="lazy" decoding="async" onError={onError} />
+      ) : (
+        <FileLabel file={tile.picture} />
+      )}
     </button>
   );
 }

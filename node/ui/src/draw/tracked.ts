@@ -114,7 +114,10 @@ export function words(tracked: Tracked, t: Texts): string {
       const hasMoved = nodes.length > 1 || job.attempt > 1;
       if (!progress) return hasMoved ? t.movedTo(job.node) : t.begins(job.node);
       const parts = [hasMoved ? t.movedTo(job.node) : t.onNode(job.node)];
-      parts.push(progress.stage === "denoise" ? t.step(progress.step, progress.steps) : t.stage(progress.stage));
+      const node = /^node:(.*)/s.exec(progress.stage)?.[1];
+      if (node) parts.push(t.runningNode(node));
+      if (progress.stage === "denoise" || (node && progress.steps > 0)) parts.push(t.step(progress.step, progress.steps));
+      else if (!node) parts.push(t.stage(progress.stage));
       if (job.count > 1) parts.push(t.pictureOf(progress.image + 1, job.count));
       return parts.join(t.comma);
     }

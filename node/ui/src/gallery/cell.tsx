@@ -4,6 +4,8 @@ import { useEffect, useState } from "preact/hooks";
 import type { Tile } from "../draw/gallery-state";
 import { opened } from "../draw/picture";
 import { useImageUrl } from "../parts/image-url";
+import { FileLabel } from "../pools/file-label";
+import { captionOf, isConvertible } from "../pools/files";
 import { t } from "../texts";
 import { Expiry } from "./expiry";
 import { selected, selectedKeys, selectRange, toggle } from "./state";
@@ -37,22 +39,22 @@ export function Cell({ tile, position, total, layout, isActive, isSelected, onFo
       <button
         type="button"
         tabIndex={isActive ? 0 : -1}
-        title={job.prompt}
-        aria-label={t.value.openPicture(job.prompt)}
+        title={captionOf(job)}
+        aria-label={t.value.openPicture(captionOf(job))}
         onClick={(event) => onImageClick(event, tile)}
       >
-        <Thumbnail url={picture.url} />
+        {isConvertible(picture) ? <Thumbnail url={picture.url} /> : <FileLabel file={picture} />}
       </button>
       <label>
         <input
           type="checkbox"
           tabIndex={-1}
           checked={isSelected}
-          aria-label={t.value.gallerySelectImage(job.prompt, picture.seed)}
+          aria-label={t.value.gallerySelectImage(captionOf(job), picture.seed)}
           onClick={(event) => onCheck(event, event.currentTarget, tile)}
         />
       </label>
-      <p>{job.prompt}</p>
+      <p>{captionOf(job)}</p>
       <Expiry job={job} />
     </li>
   );

@@ -4,6 +4,7 @@
  */
 
 import { computed, type ReadonlySignal, signal } from "@preact/signals";
+import { captionOf } from "../pools/files";
 import type { Job } from "../wire";
 import { type Entry, Feed } from "./feed";
 import { listKept, listSucceeded } from "./requests";
@@ -106,7 +107,7 @@ export class Library {
     const oldestMs = isPartial ? (live.at(-1)?.job.finished_ms ?? 0) : 0;
     const search = this.search.toLowerCase();
     // During a rolling upgrade, a node may ignore the search.
-    const found = live.filter(({ job }) => job.prompt.toLowerCase().includes(search));
+    const found = live.filter(({ job }) => captionOf(job).toLowerCase().includes(search));
     const latest = new Map(found.map((entry) => [entry.job.id, entry]));
     for (const entry of [...this.purged.value, ...this.kept.entries.value]) {
       const { id, prompt, finished_ms } = entry.job;

@@ -12,6 +12,7 @@ import { age, moment } from "../format";
 import { Expiry } from "../gallery/expiry";
 import { tilesOf } from "../gallery/tiles";
 import { CopyButton, copyText } from "../parts/copy";
+import { TextOutputs, WorkflowButton } from "../pools/workflow";
 import { locale, t } from "../texts";
 import { ViewerDialog } from "../viewer/dialog";
 import { JobParameters } from "../viewer/parameters";
@@ -40,6 +41,7 @@ export function JobDetails({ id }: { id: string }) {
           <a href="#/jobs">{t.value.tabJobs}</a> / <span class="code">{id}</span>
         </h1>
         <CopyButton label={t.value.copyJobId} copy={() => copyText(id)} />
+        {data && !isGone && <WorkflowButton job={data} />}
         {data && !isGone && <JobActions job={data} />}
       </div>
       {isGone ? (
@@ -73,7 +75,11 @@ function Content({ job }: { job: Job }) {
             <Timeline job={job} />
           </Section>
           {tiles.length > 0 && (
-            <Section id="job-images" title={t.value.jobImages} aside={<Expiry job={job} />}>
+            <Section
+              id="job-images"
+              title={job.workflow ? t.value.jobFiles : t.value.jobImages}
+              aside={<Expiry job={job} />}
+            >
               <div class="job-outputs">
                 {tiles.map((tile) => (
                   <PictureButton key={tile.index} tile={tile} />
@@ -81,6 +87,7 @@ function Content({ job }: { job: Job }) {
               </div>
             </Section>
           )}
+          {job.workflow?.manifest_url && <TextOutputs id={job.id} />}
         </div>
         {!job.served_model && (
           <Section id="job-parameters" title={t.value.jobParametersTitle}>
@@ -118,6 +125,7 @@ function Summary({ job }: { job: Job }) {
         </JobsLink>,
       )}
       {model && fact(texts.servedModel, <JobsLink served_model={model}>{model}</JobsLink>)}
+      {job.pool && fact(texts.pool, <JobsLink pool={job.pool}>{job.pool}</JobsLink>)}
       {job.path && fact(texts.jobEndpoint, job.path)}
       {fact(texts.priority, job.priority)}
       {fact(texts.jobAttempts, job.attempt)}

@@ -37,6 +37,7 @@ export function FilterBar({ filters }: { filters: Filters }) {
       <PhaseSelect phase={draft.phase ?? ""} choose={(phase) => change("phase", phase)} />
       {(may("operate") || filters.tenant) && input("tenant", t.value.tenant)}
       {input("node", t.value.member)}
+      {filters.pool && input("pool", t.value.pool)}
       {input("served_model", t.value.servedModel, t.value.filterImageJobs)}
     </search>
   );

@@ -1,12 +1,19 @@
 /** The job table's filters, which have the same names in its URL and in the API. */
 
-const NAMES = ["search", "phase", "tenant", "node", "served_model"] as const;
+import type { Member } from "../wire";
+
+const NAMES = ["search", "phase", "tenant", "node", "pool", "served_model"] as const;
 export const PAGE_JOBS = 50;
 
 export type Filters = Partial<Record<(typeof NAMES)[number], string>>;
 
 export function filtersOf(query: URLSearchParams): Filters {
   return Object.fromEntries(NAMES.map((name) => [name, query.get(name) ?? ""]));
+}
+
+/** Returns the filter for the queue that a member works for. */
+export function queueOf({ serves, protocol }: Member): Filters {
+  return { [protocol ? "pool" : "served_model"]: serves ?? "" };
 }
 
 /** `cursors` has one entry for each page before the wanted one, so that the table can go back. */

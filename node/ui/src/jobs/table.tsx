@@ -6,6 +6,7 @@ import { call, clusterNow } from "../api";
 import { Columns, Loaded, Table } from "../cluster/panel";
 import { Source, useSources } from "../cluster/state";
 import { age, count, moment, span } from "../format";
+import { captionOf } from "../pools/files";
 import { routeQuery } from "../route";
 import { locale, t } from "../texts";
 import type { Job, JobList } from "../wire";
@@ -89,7 +90,7 @@ function Row({ job, filters }: { job: Job; filters: Filters }) {
         <Status of={job.phase} />
       </td>
       <td class="job-request">
-        <p title={job.prompt}>{job.path ?? job.prompt}</p>
+        <p title={captionOf(job)}>{job.path ?? captionOf(job)}</p>
         {job.phase === "failed" && <p class="fault">{texts.failureText(job.error)}</p>}
       </td>
       <td data-name={texts.tenant}>

@@ -7,6 +7,7 @@ import { fleetEn } from "./fleet-en";
 import { galleryEn } from "./gallery-en";
 import { clusterEn } from "./cluster-en";
 import { modelsEn } from "./models-en";
+import { poolsEn } from "./pools-en";
 import { regionsEn } from "./regions-en";
 import { signInEn } from "./sign-in-en";
 import { viewerEn } from "./viewer-en";
@@ -14,6 +15,7 @@ import { viewerEn } from "./viewer-en";
 export const en = {
   ...advancedEn,
   ...modelsEn,
+  ...poolsEn,
   ...regionsEn,
   ...signInEn,
   ...clusterEn,

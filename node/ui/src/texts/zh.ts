@@ -7,6 +7,7 @@ import { fleetZh } from "./fleet-zh";
 import { galleryZh } from "./gallery-zh";
 import { clusterZh } from "./cluster-zh";
 import { modelsZh } from "./models-zh";
+import { poolsZh } from "./pools-zh";
 import { regionsZh } from "./regions-zh";
 import { signInZh } from "./sign-in-zh";
 import { actionInChinese, failureInChinese } from "./stored";
@@ -69,6 +70,7 @@ const units: Record<string, string> = {
 export const zh: Texts = {
   ...advancedZh,
   ...modelsZh,
+  ...poolsZh,
   ...regionsZh,
   ...signInZh,
   ...clusterZh,

@@ -11,6 +11,8 @@ import { takes } from "../draw/takes";
 import { DeleteButton } from "../gallery/delete";
 import { fileName } from "../gallery/file-name";
 import { CopyButton, canCopyPictures, copyPicture, copyText } from "../parts/copy";
+import { captionOf, elementOf, isConvertible } from "../pools/files";
+import { WorkflowButton } from "../pools/workflow";
 import { t, whyOf } from "../texts";
 import { compare, marked } from "./compare-state";
 import { sameImage } from "./navigation";
@@ -30,20 +32,23 @@ export function Actions({ tile, size }: Props) {
   return (
     <>
       <div class="buttons">
-        {may("generate") && <FormActions tile={tile} size={size} />}
-        <CompareButton tile={tile} />
+        {may("generate") && isConvertible(picture) && <FormActions tile={tile} size={size} />}
+        {elementOf(picture) === "img" && <CompareButton tile={tile} />}
       </div>
       <div class="buttons">
         <DownloadButton tile={tile} />
+        <WorkflowButton job={job} />
         {may("generate") && <Keep job={job} />}
         {may("generate") && <DeleteButton tiles={[tile]} />}
-        {canCopyPictures && (
+        {canCopyPictures && picture.media_type === "image/png" && (
           <CopyButton label={t.value.copyPicture} copy={() => copyPicture(picture.url)} />
         )}
-        <CopyButton
-          label={t.value.copyParameters}
-          copy={() => copyText(infotext(job, index, width, height, job.model ?? ""))}
-        />
+        {!job.pool && (
+          <CopyButton
+            label={t.value.copyParameters}
+            copy={() => copyText(infotext(job, index, width, height, job.model ?? ""))}
+          />
+        )}
       </div>
     </>
   );
@@ -52,11 +57,15 @@ export function Actions({ tile, size }: Props) {
 function FormActions({ tile, size }: Props) {
   const { image, controlnets, upscale } = takes.value;
   const factor = size ? upscaleFactorFor(size.width, size.height) : 1;
+  // The form submits to the built-in engine, where a pool's parameters would give another image.
+  const isOwn = !tile.job.pool;
   return (
     <>
-      <button type="button" onClick={() => void reuseParameters(tile)}>
-        {t.value.again}
-      </button>
+      {isOwn && (
+        <button type="button" onClick={() => void reuseParameters(tile)}>
+          {t.value.again}
+        </button>
+      )}
       {image && (
         <button type="button" onClick={() => void sendToInput(tile)}>
           {t.value.beginFromThis}
@@ -67,7 +76,7 @@ function FormActions({ tile, size }: Props) {
           {t.value.sendToControl}
         </button>
       )}
-      {upscale && (
+      {upscale && isOwn && (
         <button
           type="button"
           disabled={factor === 1}
@@ -95,7 +104,7 @@ function CompareButton({ tile }: { tile: Tile }) {
         type="button"
         class={other ? "main" : ""}
         aria-pressed={isMarked}
-        title={other?.job.prompt}
+        title={other ? captionOf(other.job) : undefined}
         onClick={click}
       >
         {other ? t.value.compareWithMarked : t.value.compareMark}

@@ -6,6 +6,7 @@ import { deletedJobs } from "../draw/jobs";
 import { opened } from "../draw/picture";
 import { Dialog } from "../parts/dialog";
 import { Icon } from "../parts/icon";
+import { captionOf } from "../pools/files";
 import { t } from "../texts";
 import { compared } from "./compare-state";
 import { Comparison } from "./comparison";
@@ -47,7 +48,7 @@ function OpenImage({ tile, tiles }: { tile: Tile; tiles: readonly Tile[] }) {
     return () => removeEventListener("keydown", onKey);
   });
   return (
-    <Dialog title={tile.job.prompt} onClose={closeDialogs}>
+    <Dialog title={captionOf(tile.job)} onClose={closeDialogs}>
       <div class="viewer">
         <StepButton name="previous" to={neighbour(-1)} />
         <StepButton name="next" to={neighbour(1)} />

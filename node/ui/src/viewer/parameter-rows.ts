@@ -36,8 +36,32 @@ export interface Subject {
 type Entry = [label: string, value: string | number | false | null | undefined, kind?: Row["kind"]];
 
 export function parameterRows(subject: Subject, t: Texts, takes: Takes): Row[] {
+  const entries = subject.job.pool ? ofPool(subject, t) : ofEngine(subject, t, takes);
+  return entries.flatMap(([label, value, kind]) =>
+    value ? [{ label, value: String(value), kind }] : [],
+  );
+}
+
+/** The defaults of a pool's server are not known, so only what the job states is listed. */
+function ofPool({ job, seed, size }: Subject, t: Texts): Entry[] {
+  return [
+    [t.prompt, job.workflow?.summary ?? job.prompt],
+    [t.negative, job.negative_prompt],
+    [t.pool, job.pool],
+    [t.workflowNodes, job.workflow?.nodes],
+    [t.workflowInputs, job.workflow?.inputs.length],
+    [t.seed, !job.workflow && (seed ?? job.seed)],
+    [t.size, sizeText(size ?? job)],
+    [t.steps, job.steps],
+    [t.guidance, job.guidance],
+    [t.begun, job.image, "input"],
+    [t.mask, job.mask, "mask"],
+  ];
+}
+
+function ofEngine(subject: Subject, t: Texts, takes: Takes): Entry[] {
   const { job } = subject;
-  const entries: Entry[] = [
+  return [
     [t.prompt, job.prompt],
     [t.negative, job.negative_prompt],
     [t.loras, loraList(job)],
@@ -51,9 +75,6 @@ export function parameterRows(subject: Subject, t: Texts, takes: Takes): Row[] {
     ...weights("LoRA", job.lora_digests, t),
     ...weights("ControlNet", job.controlnet_digests, t),
   ];
-  return entries.flatMap(([label, value, kind]) =>
-    value ? [{ label, value: String(value), kind }] : [],
-  );
 }
 
 /** Pairs the rows whose values differ. A row that one side lacks is undefined there. */

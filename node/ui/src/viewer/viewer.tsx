@@ -7,6 +7,7 @@ import { Warnings } from "../draw/warnings";
 import { bytes, moment, span } from "../format";
 import { Expiry } from "../gallery/expiry";
 import { tileKey } from "../gallery/tiles";
+import { captionOf, elementOf } from "../pools/files";
 import { locale, t } from "../texts";
 import type { Job } from "../wire";
 import { Actions } from "./actions";
@@ -28,7 +29,9 @@ export function Viewer({ tile, enlarge, onAction }: Props) {
   const { element, src, size } = useFullImage(tile);
   return (
     <>
-      {enlarge ? (
+      {elementOf(picture) !== "img" ? (
+        <div class="viewer-image">{element}</div>
+      ) : enlarge ? (
         <button type="button" class="viewer-image" title={t.value.viewerEnlarge} onClick={enlarge}>
           {element}
         </button>
@@ -77,7 +80,7 @@ export function PreviewViewer({ job, src }: { job: Job; src: string }) {
   return (
     <>
       <div class="viewer-image">
-        <img src={src} alt={t.value.previewAlt(job.prompt)} />
+        <img src={src} alt={t.value.previewAlt(captionOf(job))} />
       </div>
       <Details job={job} />
     </>
