@@ -15,7 +15,7 @@ use crate::pool::Endpoint;
 use crate::types::Artifact;
 
 /// Bytes of one message of a picture that is sent.
-const CHUNK_BYTES: usize = 256 * 1024;
+pub(crate) const CHUNK_BYTES: usize = 256 * 1024;
 
 /// What one endpoint gave.
 enum Got {
@@ -38,11 +38,33 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing; received bytes are discarded.
     pub async fn artifact(&self, wanted: &Artifact) -> Result<Vec<u8>, ArtifactError> {
+        self.fetch_checked(wanted, true).await
+    }
+
+    /// As [`Client::artifact`], for one whose length is not known.
+    pub(crate) async fn artifact_within(
+        &self,
+        digest: String,
+        bytes_max: u64,
+    ) -> Result<Vec<u8>, ArtifactError> {
+        let wanted = Artifact { digest, bytes: bytes_max, media_type: String::new() };
+        self.fetch_checked(&wanted, false).await
+    }
+
+    async fn fetch_checked(
+        &self,
+        wanted: &Artifact,
+        checks_length: bool,
+    ) -> Result<Vec<u8>, ArtifactError> {
         let mut budget = Budget::new(Kind::Read, self.options(), Instant::now());
         let mut endpoint = self.pool().choose(Wish::Any, Instant::now());
         let mut refused: Vec<String> = Vec::new();
         loop {
-            let refusal = match self.fetch_once(&budget, &endpoint, wanted).await {
+            let got = match self.stream(&budget, &endpoint, wanted).await {
+                Ok(bytes) => check(bytes, &endpoint, wanted, checks_length),
+                Err(failure) => Got::Failure(failure),
+            };
+            let refusal = match got {
                 Got::Bytes(bytes) => return Ok(bytes),
                 Got::Unsound(error) => error,
                 Got::Failure(failure) if failure.is_denial() => {
@@ -106,13 +128,6 @@ impl Client {
         convert::artifact(reply)
     }
 
-    async fn fetch_once(&self, budget: &Budget, endpoint: &Endpoint, wanted: &Artifact) -> Got {
-        match self.stream(budget, endpoint, wanted).await {
-            Ok(bytes) => check(bytes, endpoint, wanted),
-            Err(failure) => Got::Failure(failure),
-        }
-    }
-
     /// Reads at most one byte more than is wanted: enough to know that it is too long.
     async fn stream(
         &self,
@@ -142,10 +157,10 @@ impl Client {
     }
 }
 
-fn check(bytes: Vec<u8>, endpoint: &Endpoint, wanted: &Artifact) -> Got {
+fn check(bytes: Vec<u8>, endpoint: &Endpoint, wanted: &Artifact, checks_length: bool) -> Got {
     let address = endpoint.address.clone();
     let digest = wanted.digest.clone();
-    if bytes.len() as u64 != wanted.bytes {
+    if checks_length && bytes.len() as u64 != wanted.bytes {
         let (expected, got) = (wanted.bytes, bytes.len() as u64);
         return Got::Unsound(ArtifactError::Length { digest, expected, got, address });
     }

@@ -18,6 +18,7 @@ use crate::budget::Kind;
 use crate::client::{Client, flagged};
 use crate::convert::auth as convert;
 use crate::error::Error;
+use crate::pools::too_old;
 use crate::types::{
     AnonymousAccess, AnonymousChange, Author, KeyInfo, KeyList, KeyRole, NewKey, WhoAmI,
 };
@@ -54,7 +55,7 @@ impl Client {
     /// # Errors
     /// - [`Error::AlreadyExists`]: another key has the name.
     /// - [`Error::Invalid`]: the name or the tenant is not valid.
-    /// - [`Error::Conflict`]: the cluster is below [`API_KEYS_LEVEL`].
+    /// - [`Error::Conflict`]: the cluster is below [`API_KEYS_LEVEL`], or too old for the pool.
     /// - [`Error::UnknownChange`]: retry it with the same key.
     pub async fn create_key(
         &self,
@@ -64,7 +65,18 @@ impl Client {
     ) -> Result<KeyInfo, Error> {
         let request = convert::create_request(key, new, author);
         let send = |mut rpc: AuthRpc, request| async move { rpc.create_key(request).await };
-        convert::key(self.call_auth(Kind::Repeatable("create the key"), request, send).await?)
+        let created = self.call_auth(Kind::Repeatable("create the key"), request, send).await?;
+        // An older node ignores the pool, and makes a key that may serve any queue.
+        if created.pool != new.pool.as_deref().unwrap_or_default() {
+            let outcome = match self.revoke_key(&new.name, author).await {
+                Ok(_) | Err(Error::NotFound { .. }) => "has been revoked",
+                Err(_) => "must be revoked",
+            };
+            let (name, cause) = (&new.name, too_old("pools"));
+            let message = format!("key {name} is not confined to the pool, and {outcome}: {cause}");
+            return Err(Error::Conflict { message, leader: None });
+        }
+        convert::key(created)
     }
 
     /// Revokes a key, and returns it. The workers that have it are removed.

@@ -42,12 +42,22 @@ fn some(value: u64) -> Option<u64> {
 }
 
 /// A submission whose call is in the job's trace as well.
-pub(crate) fn in_trace(mut request: Request<wire::SubmitRequest>) -> Request<wire::SubmitRequest> {
-    let traceparent = MetadataValue::try_from(&request.get_ref().traceparent).ok();
+pub(crate) fn in_trace(request: Request<wire::SubmitRequest>) -> Request<wire::SubmitRequest> {
+    let traceparent = request.get_ref().traceparent.clone();
+    with_traceparent(request, &traceparent)
+}
+
+pub(crate) fn with_traceparent<Q>(mut request: Request<Q>, traceparent: &str) -> Request<Q> {
+    let traceparent = MetadataValue::try_from(traceparent).ok();
     if let Some(traceparent) = traceparent.filter(|text| !text.is_empty()) {
         request.metadata_mut().insert("traceparent", traceparent);
     }
     request
+}
+
+pub(crate) fn list_request(phases: &[Phase], limit: u32, after: &str) -> wire::ListJobsRequest {
+    let phases = phases.iter().map(|phase| phase_to_wire(*phase).into()).collect();
+    wire::ListJobsRequest { phases, limit, after: after.to_owned(), ..Default::default() }
 }
 
 fn text_to_image(text: wire::TextToImage) -> TextToImage {

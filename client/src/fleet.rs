@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::fleet_client::FleetClient;
+use atelier_proto::line::Line;
 use atelier_proto::metadata::EPHEMERAL_LABEL;
 use futures_util::future::select_ok;
-use tonic::{Code, Status};
+use tonic::{Code, Request, Response, Status};
 
 use crate::budget::Kind;
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::Error;
+use crate::pools::{self, PoolsRpc};
 use crate::types::Member;
 
 /// The feature level from which a cluster has ephemeral workers, usage and limits of API keys.
@@ -19,7 +21,7 @@ pub const FLEET_LEVEL: u32 = 17;
 /// How long the other nodes have to respond after one has returned a stale signal.
 const CURRENT_SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many slots the image queue needs.
+/// How many slots the image queue or a pool needs.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Scaling {
@@ -159,13 +161,40 @@ impl Client {
         let send = |line, request| async move {
             FleetClient::new(line).get_scaling(request).await.map_err(explain_unimplemented)
         };
-        let mut reply = self.call_over(Kind::Local, wire::GetScalingRequest {}, send).await?;
+        self.read_scaling(wire::GetScalingRequest {}, send).await
+    }
+
+    /// As [`Client::scaling`], for a pool.
+    ///
+    /// # Errors
+    /// As [`Client::scaling`]; also [`Error::NotFound`] if there is no such pool.
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn pool_scaling(&self, pool: &str) -> Result<Scaling, Error> {
+        let send = |line, request| async move {
+            let reply = PoolsRpc::new(line).get_pool_scaling(request).await;
+            reply.map_err(pools::explain_unimplemented)
+        };
+        self.read_scaling(wire::GetPoolScalingRequest { pool: pool.to_owned() }, send).await
+    }
+
+    async fn read_scaling<Q, F>(
+        &self,
+        request: Q,
+        send: impl Fn(Line, Request<Q>) -> F + Copy,
+    ) -> Result<Scaling, Error>
+    where
+        Q: Clone,
+        F: Future<Output = Result<Response<wire::Scaling>, Status>>,
+    {
+        let mut reply = self.call_over(Kind::Local, request.clone(), send).await?;
         if reply.stale {
             self.learn_members().await;
             let endpoints = self.pool().endpoints();
             let current = endpoints.iter().map(|endpoint| {
+                let request = request.clone();
                 Box::pin(async move {
-                    let request = wire::GetScalingRequest {};
                     let reply = self.attempt_over(endpoint, CURRENT_SIGNAL_TIMEOUT, request, send);
                     reply.await.ok().filter(|reply| !reply.stale).ok_or(())
                 })

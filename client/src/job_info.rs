@@ -13,6 +13,7 @@ use crate::convert;
 use crate::error::Error;
 use crate::fleet::WaitingReason;
 use crate::types::{Job, JobId, Phase, Warning};
+use crate::workflow::WorkflowInfo;
 
 /// Everything that the cluster reports about a job.
 ///
@@ -53,7 +54,7 @@ impl JobInfo {
         self.summary
     }
 
-    /// Returns the seed of its first image; `None` for a request to a served model.
+    /// Returns the seed of its first image; `None` for a workflow or a request to a served model.
     pub fn seed(&self) -> Option<u64> {
         self.parameters().map(|parameters| parameters.seed)
     }
@@ -98,11 +99,24 @@ impl JobInfo {
         Some(self.wire.path.as_str()).filter(|path| !path.is_empty())
     }
 
+    /// Returns the pool that runs it.
+    pub fn pool(&self) -> Option<&str> {
+        Some(self.wire.pool.as_str()).filter(|pool| !pool.is_empty())
+    }
+
+    /// Returns its workflow, which it has instead of parameters.
+    pub fn workflow(&self) -> Option<WorkflowInfo> {
+        self.wire.workflow.clone().map(WorkflowInfo::new)
+    }
+
     /// Returns the PNG of image `index` with the `parameters` text that it has over HTTP.
     ///
-    /// The result no longer has the digest of its artifact.
+    /// The result no longer has the digest of its artifact. A workflow's files stay unchanged.
     pub fn with_metadata(&self, index: u32, png: impl Into<Bytes>) -> Vec<u8> {
-        let png = png.into();
+        let png: Bytes = png.into();
+        if self.wire.workflow.is_some() {
+            return png.into();
+        }
         embed::in_png(&png, &infotext::of_image(&self.wire, index, &png)).into()
     }
 
@@ -163,8 +177,9 @@ impl Client {
         JobInfo::new(reply)
     }
 
-    /// Lists the requests to a served model, or the image jobs if `model` is empty, newest first.
+    /// Lists the requests to a served model, newest first.
     ///
+    /// An empty `model` lists the image jobs and those of all pools.
     /// No `phases` means all. A limit of 0 means 100; the maximum is 1000. `after` is the previous
     /// page's [`next`](JobInfoPage::next), and empty for the first page. New jobs do not shift the
     /// pages. A job that changes phase may be missed or returned twice.
@@ -182,9 +197,14 @@ impl Client {
         limit: u32,
         after: &str,
     ) -> Result<JobInfoPage, Error> {
-        let phases = phases.iter().map(|phase| convert::phase_to_wire(*phase).into()).collect();
-        let (after, served_model) = (after.to_owned(), model.to_owned());
-        let request = wire::ListJobsRequest { phases, limit, after, served_model };
+        let list = convert::list_request(phases, limit, after);
+        self.list_page(wire::ListJobsRequest { served_model: model.to_owned(), ..list }).await
+    }
+
+    pub(crate) async fn list_page(
+        &self,
+        request: wire::ListJobsRequest,
+    ) -> Result<JobInfoPage, Error> {
         let reply =
             self.call(Kind::Read, request, |mut rpc, request| async move {
                 rpc.list_jobs(request).await

@@ -72,10 +72,15 @@ impl Client {
         limit: u32,
         after: &str,
     ) -> Result<JobInfoPage, Error> {
-        let phases = phases.iter().map(|phase| convert::phase_to_wire(*phase).into()).collect();
-        let (after, served_model) = (after.to_owned(), String::new());
-        let list = Some(wire::ListJobsRequest { phases, limit, after, served_model });
-        let request = wire::SearchJobsRequest { list, search: text.to_owned() };
+        self.search_page(convert::list_request(phases, limit, after), text).await
+    }
+
+    pub(crate) async fn search_page(
+        &self,
+        list: wire::ListJobsRequest,
+        text: &str,
+    ) -> Result<JobInfoPage, Error> {
+        let request = wire::SearchJobsRequest { list: Some(list), search: text.to_owned() };
         let send = |line, request| async move {
             stub(line).search_jobs(request).await.map_err(|it| too_old("search jobs", it))
         };

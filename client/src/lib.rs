@@ -54,6 +54,7 @@ mod job_info;
 mod jobs;
 mod leader_check;
 mod legacy;
+mod list_settings;
 // For `atelier bench` and the benchmarks of this workspace. It is no part of the library's API.
 #[doc(hidden)]
 pub mod load;
@@ -64,6 +65,7 @@ mod mute;
 mod operations;
 mod options;
 mod pool;
+mod pools;
 mod queue;
 mod regions;
 mod request;
@@ -79,6 +81,7 @@ mod watch;
 #[cfg(feature = "cli")]
 mod wire_call;
 mod workers;
+mod workflow;
 
 pub use api_key::{ApiKey, ParseApiKeyError};
 pub use archive::{ARCHIVE_LEVEL, ArchiveState, JobDetails};
@@ -96,9 +99,11 @@ pub use job_info::{JobInfo, JobInfoPage};
 pub use jobs::{DELETE_JOBS_MAX, DeletedJobs, KEPT_PAGE_JOBS_MAX, KeptPage, KeptQuery};
 #[doc(hidden)]
 pub use legacy::{Generated, JobPage, Submission};
+pub use list_settings::ListSetting;
 pub use models::{MODEL_REGISTRY_LEVEL, check_lora_name, check_version_name};
 pub use mute::MutePlan;
 pub use options::{Entropy, Options, Tls};
+pub use pools::{POOLS_LEVEL, PoolInfo};
 pub use queue::BATCH_JOBS_MAX;
 pub use regions::REGIONS_LEVEL;
 pub use request::JobRequest;
@@ -125,3 +130,4 @@ pub use upload::{UploadError, UploadProgress, UploadStage};
 pub use uploaded_image::UploadedImage;
 pub use watch::Watch;
 pub use workers::{EphemeralWorker, NewWorkerToken, WORKER_TOKENS_LEVEL, WorkerToken};
+pub use workflow::{WorkflowFile, WorkflowInfo, WorkflowOutputs, WorkflowRequest, WorkflowText};

@@ -33,7 +33,7 @@ pub struct ServedQueue {
 }
 
 impl Member {
-    /// Returns the model of its upstream. Such a node's slots are not for image jobs.
+    /// Returns the model or pool of its upstream. Such a node's slots are not for image jobs.
     pub fn served_model(&self) -> Option<&str> {
         self.model.strip_prefix(PREFIX)
     }

@@ -17,13 +17,7 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing.
     pub async fn settings(&self) -> Result<Settings, Error> {
-        let request = wire::GetSettingsRequest {};
-        let reply =
-            self.call(Kind::Read, request, |mut rpc, request| async move {
-                rpc.get_settings(request).await
-            })
-            .await?;
-        convert::settings(reply)
+        Ok(self.settings_and_lists().await?.0)
     }
 
     /// Changes settings atomically, and returns all settings. The change takes effect on each node
@@ -44,17 +38,7 @@ impl Client {
         changes: &[SettingChange],
         author: &Author,
     ) -> Result<Settings, Error> {
-        let request = wire::SetSettingsRequest {
-            expected_version,
-            changes: changes.iter().map(convert::change_to_wire).collect(),
-            author: Some(convert::author_to_wire(author)),
-        };
-        let reply = self
-            .call(Kind::Change("change the settings"), request, |mut rpc, request| async move {
-                rpc.set_settings(request).await
-            })
-            .await?;
-        convert::settings(reply)
+        Ok(self.set_settings_and_lists(expected_version, changes, &[], author).await?.0)
     }
 
     /// Reads the last changes of the settings, newest first.

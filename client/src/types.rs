@@ -322,7 +322,7 @@ pub enum Stage {
     Denoise,
     /// Latents become pixels.
     Decode,
-    /// A stage that this client does not know.
+    /// A node of a workflow (see [`Stage::workflow_node`]), or a stage of a newer server.
     Other(String),
 }
 
@@ -378,7 +378,7 @@ pub struct Event {
 /// A small preview of an image, with its colours and shapes but no detail. For display only.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Preview {
-    /// A PNG of an eighth of the image's size.
+    /// A PNG of an eighth of the image's size. A workflow's may be a JPEG, of any size.
     pub png: Vec<u8>,
 }
 

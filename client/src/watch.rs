@@ -264,7 +264,7 @@ impl Seen {
             return None;
         }
         let seen = last.progress.as_ref().filter(|seen| seen.token >= event.job.token);
-        if seen.map(rank) > event.progress.as_ref().map(rank) {
+        if seen.is_some_and(|seen| event.progress.as_ref().is_none_or(|new| is_before(new, seen))) {
             (event.progress, event.preview) = (seen.cloned(), None);
         }
         if event.job == last.job && event.progress == last.progress {
@@ -278,6 +278,14 @@ impl Seen {
         let preview = event.preview.take();
         self.last = Some(event.clone());
         Event { preview, ..event }
+    }
+}
+
+/// The nodes of a workflow run in any order, and may count their steps more than once.
+fn is_before(new: &Progress, seen: &Progress) -> bool {
+    match new.stage.workflow_node() {
+        Some(_) => new.token < seen.token,
+        None => rank(new) < rank(seen),
     }
 }
 
@@ -377,6 +385,17 @@ mod tests {
                 (Phase::Leased, Some(1)),
             ],
         );
+    }
+
+    #[test]
+    fn the_nodes_of_a_workflow_come_in_any_order() {
+        let at = |node: &str, step| {
+            let mut event = event(9, Phase::Leased, 7, Some(step));
+            event.progress.as_mut().unwrap().stage = Stage::Other(format!("node:{node}"));
+            event
+        };
+        let events = [at("9", 4), at("10", 2), at("10", 2), at("10", 1)];
+        check(&events, &[4, 2, 1].map(|step| (Phase::Leased, Some(step))));
     }
 
     #[test]

@@ -43,6 +43,8 @@ pub struct EphemeralWorker {
     pub restarts: u64,
     /// The version of its program.
     pub version: Option<String>,
+    /// The pool that it works for.
+    pub pool: Option<String>,
 }
 
 /// The properties of a worker token to create.
@@ -56,6 +58,8 @@ pub struct NewWorkerToken {
     /// Where workers reach the nodes' gRPC ports, as `host:port` or a URL; empty for the members'
     /// own addresses.
     pub addresses: Vec<String>,
+    /// The only pool that its workers may serve; `None` for any queue.
+    pub pool: Option<String>,
 }
 
 /// The secret with which `atelierd worker` joins a cluster. `Debug` hides it.
@@ -76,7 +80,7 @@ pub struct WorkerToken {
 impl NewWorkerToken {
     /// Describes a token with the members' addresses and no expiry.
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), expires_in: None, addresses: Vec::new() }
+        Self { name: name.into(), expires_in: None, addresses: Vec::new(), pool: None }
     }
 }
 
@@ -120,7 +124,7 @@ impl Client {
     /// # Errors
     /// - [`Error::Invalid`]: the name or an address is not valid.
     /// - [`Error::AlreadyExists`]: another key has the name.
-    /// - [`Error::Conflict`]: the cluster is below [`WORKER_TOKENS_LEVEL`].
+    /// - [`Error::Conflict`]: the cluster is below [`WORKER_TOKENS_LEVEL`], or too old for pools.
     /// - [`Error::UnknownChange`]: retry it with the same key.
     ///
     /// # Cancel safety
@@ -137,7 +141,8 @@ impl Client {
         };
         let access = self.call_over(Kind::Read, wire::GetWorkerAccessRequest {}, send).await?;
         let token = token_of(&access, &new.addresses, key)?;
-        let new = NewKey { expires_in: new.expires_in, ..NewKey::new(&new.name, KeyRole::Worker) };
+        let (expires_in, pool) = (new.expires_in, new.pool.clone());
+        let new = NewKey { expires_in, pool, ..NewKey::new(&new.name, KeyRole::Worker) };
         Ok(WorkerToken {
             key: self.create_key(key, &new, author).await?,
             text: token.encode(),
@@ -150,6 +155,7 @@ impl Client {
 
 fn worker(mut member: wire::Member) -> Result<Option<EphemeralWorker>, Error> {
     let (report, celsius) = (member.worker.take().unwrap_or_default(), member.celsius);
+    let pool = (!member.protocol.is_empty()).then(|| member.serves.clone());
     let member = convert::member(member)?;
     let filled = |text: String| Some(text).filter(|text| !text.is_empty());
     let host = member.address.split_once("://").map_or(&*member.address, |(_, host)| host);
@@ -163,6 +169,7 @@ fn worker(mut member: wire::Member) -> Result<Option<EphemeralWorker>, Error> {
         celsius,
         restarts: report.restarts,
         version: filled(report.version),
+        pool,
         member,
     }))
 }

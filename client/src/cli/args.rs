@@ -24,11 +24,13 @@ use crate::cli::manual::{CompletionsArgs, ManArgs};
 use crate::cli::member::args::{MemberArgs, MemberCommand};
 use crate::cli::model::args::{ModelArgs, ModelCommand};
 use crate::cli::output::format::{Format, OutputArgs};
+use crate::cli::pool::{PoolArgs, PoolCommand};
 use crate::cli::queue::args::{QueueArgs, QueueCommand};
 use crate::cli::region::args::{RegionArgs, RegionCommand};
 use crate::cli::top::args::TopArgs;
 use crate::cli::usage::UsageArgs;
 use crate::cli::worker::args::{WorkerArgs, WorkerCommand};
+use crate::cli::workflow::args::WorkflowArgs;
 
 const EXIT_CODES: &str = "\
 Exit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 conflict or precondition, 5 unavailable or no
@@ -99,7 +101,7 @@ impl Args {
         }
         if args.connection.watch && !args.command.can_be_watched() {
             let what = "--watch works only with status, job list, job show, member list, worker \
-                 list, model status, region status and queue stats";
+                 list, pool list, model status, region status and queue stats";
             return Err(command.error(ErrorKind::ArgumentConflict, what));
         }
         Ok(args)
@@ -109,6 +111,8 @@ impl Args {
     pub(crate) fn format(&self) -> Format {
         let alias = match &self.command {
             Command::Job(args) => args.format(),
+            Command::Workflow(args) => args.format(),
+            Command::Pool(args) => args.output.output,
             Command::Member(args) => args.output.output,
             Command::Worker(args) => args.output.output,
             Command::Model(args) => args.output.output,
@@ -151,6 +155,10 @@ pub(crate) enum Command {
     Generate(Box<GenerateArgs>),
     /// Submit, list, watch, fetch, cancel, retry, delete and purge jobs
     Job(JobArgs),
+    /// Run a ComfyUI workflow on a pool
+    Workflow(Box<WorkflowArgs>),
+    /// List, add and remove pools of ComfyUI and other image servers
+    Pool(PoolArgs),
     /// Show queue statistics, pause or resume the queue, or set its limits
     Queue(QueueArgs),
     /// Show each tenant's jobs, images, engine time and tokens
@@ -214,6 +222,7 @@ impl Command {
             }
             Self::Member(args) => matches!(args.command, MemberCommand::List { .. }),
             Self::Worker(args) => matches!(args.command, WorkerCommand::List(_)),
+            Self::Pool(args) => matches!(args.command, PoolCommand::List(_)),
             Self::Model(args) => matches!(args.command, ModelCommand::Status(_)),
             Self::Region(args) => matches!(args.command, RegionCommand::Status(_)),
             Self::Queue(args) => matches!(args.command, QueueCommand::Stats { .. }),

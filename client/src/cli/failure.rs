@@ -93,6 +93,8 @@ fn look(change: &str) -> &'static str {
             "retry the command: it is idempotent"
         }
         "send the picture" => "retry the command: an identical image is stored only once",
+        "upload the input" => "retry the command: an identical file is stored only once",
+        "add the pool" | "remove the pool" => "retry the command: it is idempotent",
         "purge the oldest jobs" => "check before retrying: `atelier job list`",
         "submit the batch" => {
             "submit it again: a line with a job_id or an idempotency_key is accepted once"

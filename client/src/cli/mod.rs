@@ -29,12 +29,14 @@ mod model;
 mod operator;
 mod output;
 mod parse;
+mod pool;
 mod queue;
 mod quorum;
 mod region;
 mod top;
 mod usage;
 mod worker;
+mod workflow;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -130,6 +132,8 @@ async fn once(context: &Context, command: Command) -> Result<Exit, Failure> {
     match command {
         Command::Generate(args) => generate::run(context, *args).await,
         Command::Job(args) => job::run(context, args.command).await,
+        Command::Workflow(args) => workflow::run(context, args.command).await,
+        Command::Pool(args) => pool::run(context, args.command).await,
         Command::Queue(args) => queue::run(context, args.command).await,
         Command::Usage(args) => usage::run(context, args).await,
         Command::Config(args) => config::run(context, args.command).await,

@@ -23,6 +23,7 @@ pub(crate) fn create_request(
         fingerprint: key.fingerprint(),
         who: author.who.clone(),
         why: author.why.clone(),
+        pool: new.pool.clone().unwrap_or_default(),
     }
 }
 
@@ -34,6 +35,7 @@ pub(crate) fn key(key: wire::Key) -> Result<KeyInfo, Error> {
         tenant: non_empty(key.tenant),
         created_ms: key.created_ms,
         expires_ms: (key.expires_ms > 0).then_some(key.expires_ms),
+        pool: non_empty(key.pool),
     })
 }
 

@@ -50,6 +50,8 @@ pub struct KeyInfo {
     pub created_ms: u64,
     /// When it expires, in Unix milliseconds.
     pub expires_ms: Option<u64>,
+    /// The only pool that a worker key may serve; `None` for any queue.
+    pub pool: Option<String>,
 }
 
 /// The properties of a key to create.
@@ -64,6 +66,8 @@ pub struct NewKey {
     pub tenant: Option<String>,
     /// How long the key is valid, rounded up to seconds; `None` for no limit.
     pub expires_in: Option<Duration>,
+    /// Confines a key with [`KeyRole::Worker`] to a pool.
+    pub pool: Option<String>,
 }
 
 /// The keys of a cluster.
@@ -133,7 +137,7 @@ pub struct AnonymousCaller {
 impl NewKey {
     /// Describes a key with the default tenant and no expiry.
     pub fn new(name: impl Into<String>, role: KeyRole) -> Self {
-        Self { name: name.into(), role, tenant: None, expires_in: None }
+        Self { name: name.into(), role, tenant: None, expires_in: None, pool: None }
     }
 }
 

@@ -104,6 +104,7 @@ fn help_is_as_recorded() {
         &["job", "submit"],
         &["job", "retry"],
         &["job", "purge"],
+        &["workflow", "run"],
         &["queue"],
         &["queue", "pause"],
         &["queue", "limits"],

@@ -9,6 +9,8 @@ pub(crate) mod clock;
 pub(crate) mod fleet;
 mod nobody;
 mod operate;
+pub(crate) mod pools;
+mod story;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -20,6 +22,7 @@ use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::{Atelier, AtelierServer};
 use atelier_proto::client::v1::auth_server::AuthServer;
 use atelier_proto::client::v1::fleet_server::FleetServer;
+use atelier_proto::client::v1::pools_server::PoolsServer;
 use atelier_proto::client::v1::worker_tokens_server::WorkerTokensServer;
 use futures_util::{Stream, StreamExt, stream};
 use tokio::net::TcpListener;
@@ -29,6 +32,8 @@ use tonic::transport::server::TcpIncoming;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 pub(crate) use nobody::nobody;
+use story::{finished, story};
+pub(crate) use story::{picture, preview};
 
 type Events<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -61,6 +66,8 @@ pub(crate) struct World {
     pub(crate) access: Option<auth::Access>,
     /// `None` for nodes that report no scaling or usage.
     pub(crate) fleet: Option<fleet::Fleet>,
+    /// `None` for nodes that have no pools.
+    pub(crate) pools: Option<pools::Pools>,
     /// The finding about an engine that is loading or unfit.
     pub(crate) engine: Option<String>,
     pub(crate) jobs: BTreeMap<String, wire::Job>,
@@ -161,6 +168,7 @@ impl Peer {
             .add_service(AtelierServer::with_interceptor(service.clone(), service.clone()))
             .add_service(AuthServer::with_interceptor(service.clone(), service.clone()))
             .add_service(FleetServer::with_interceptor(service.clone(), service.clone()))
+            .add_service(PoolsServer::new(service.clone()))
             .add_service(WorkerTokensServer::new(service.clone()))
             .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)));
         runtime.spawn(server);
@@ -195,70 +203,6 @@ impl Drop for Peer {
     fn drop(&mut self) {
         self.kill();
     }
-}
-
-/// The bytes of a job's image.
-pub(crate) fn picture(image: u32) -> Vec<u8> {
-    let mut bytes = b"\x89PNG\r\n\x1a\n".to_vec();
-    bytes.extend(std::iter::repeat_n(image as u8, 100_000));
-    bytes
-}
-
-/// What a peer shows after a step.
-pub(crate) fn preview(step: u32) -> Vec<u8> {
-    format!("a PNG of step {step}").into_bytes()
-}
-
-/// The life of a job, as a peer tells it, with previews.
-pub(crate) fn story(job: &wire::Job, end: wire::Phase) -> Vec<wire::JobEvent> {
-    let mut events = Vec::new();
-    let mut tell = |phase: wire::Phase, log_index, change: &dyn Fn(&mut wire::Job), stage, step| {
-        let mut job = job.clone();
-        job.phase = phase.into();
-        job.artifacts.clear();
-        change(&mut job);
-        let at = |stage: &str| wire::Progress {
-            node: 2,
-            token: 7,
-            stage: stage.to_owned(),
-            step,
-            steps: 3,
-            image: 0,
-            encode_us: 250,
-            denoise_us: 1_000,
-            decode_us: 500,
-        };
-        let progress = Option::<&str>::map(stage, at);
-        let preview = match stage {
-            Some("denoise") => preview(step).into(),
-            _ => bytes::Bytes::new(),
-        };
-        events.push(wire::JobEvent { job: Some(job), log_index, progress, preview });
-    };
-    tell(wire::Phase::Queued, 6, &|job| job.position = 1, None, 0);
-    let leased = |job: &mut wire::Job| (job.node, job.token, job.leases) = (2, 7, 1);
-    tell(wire::Phase::Leased, 7, &leased, None, 0);
-    tell(wire::Phase::Leased, 7, &leased, Some("encode"), 0);
-    for step in 1..=3 {
-        tell(wire::Phase::Leased, 7, &leased, Some("denoise"), step);
-    }
-    tell(wire::Phase::Leased, 7, &leased, Some("decode"), 0);
-    let finished = finished(job, end);
-    tell(end, 8, &move |job| job.clone_from(&finished), None, 0);
-    events
-}
-
-fn finished(job: &wire::Job, end: wire::Phase) -> wire::Job {
-    let mut job = job.clone();
-    job.phase = end.into();
-    (job.node, job.token, job.leases, job.finished_ms) = (2, 7, 1, 1_795_290_566_000);
-    if end != wire::Phase::Succeeded {
-        job.artifacts.clear();
-    }
-    if end == wire::Phase::Failed {
-        (job.attempts, job.error) = (3, "the engine ran out of memory".into());
-    }
-    job
 }
 
 impl Service {

@@ -211,9 +211,9 @@ async fn list(context: &Context, reader: Reader) -> Result<Exit, Failure> {
         let (jobs, images) = (dash(limits(key).jobs_per_minute), dash(limits(key).images_per_day));
         vec![name, role, tenant, created, expiry(key), id, jobs, images]
     };
-    let rows: Vec<_> = list.keys.iter().map(row).collect();
+    let rows = list.keys.iter().map(|key| (row(key), key.pool.as_ref()));
     let header = ["name", "role", "tenant", "created", "expires", "id", "jobs/min", "images/day"];
-    context.output.table(&header, &rows)?;
+    crate::cli::pool::table_with_column(context, &header, rows)?;
     if list.anonymous == AnonymousAccess::Admin {
         note("callers without a key may do everything; see `atelier auth anonymous --help`");
     }

@@ -30,7 +30,11 @@ pub(crate) enum ClusterCommand {
         stale: StaleArgs,
     },
     /// Show how many slots the queue needs: the signal for an autoscaler
-    Scaling,
+    Scaling {
+        /// Show the signal of this pool instead of the image queue's
+        #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        pool: Option<String>,
+    },
     /// Check that all permanent nodes have the same state at one log index
     Verify,
     /// Transfer Raft leadership to another voter

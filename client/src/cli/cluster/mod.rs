@@ -20,7 +20,7 @@ pub(crate) async fn run(context: &Context, command: ClusterCommand) -> Result<Ex
     match command {
         ClusterCommand::Init(args) => init::run(context, &args),
         ClusterCommand::Status { stale } => status::run(context, stale.stale).await,
-        ClusterCommand::Scaling => scaling::run(context).await,
+        ClusterCommand::Scaling { pool } => scaling::run(context, pool).await,
         ClusterCommand::Verify => verify::run(context).await,
         ClusterCommand::TransferLeader { to, dry_run } => transfer::run(context, to, dry_run).await,
         ClusterCommand::Snapshot { node, dry_run } => snapshot::run(context, node, dry_run).await,

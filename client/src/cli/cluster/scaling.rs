@@ -1,12 +1,17 @@
-//! `atelier cluster scaling`: how many slots the image queue needs.
+//! `atelier cluster scaling`: how many slots the image queue or a pool needs.
 
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note};
+use crate::cli::pool;
 
-pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
-    let scaling = context.any_client(PATIENCE_ASK)?.scaling().await?;
+pub(super) async fn run(context: &Context, name: Option<String>) -> Result<Exit, Failure> {
+    let client = context.any_client(PATIENCE_ASK)?;
+    let scaling = match name {
+        Some(name) => client.pool_scaling(&name).await.map_err(pool::refused)?,
+        None => client.scaling().await?,
+    };
     if scaling.stale {
         note(
             "warning: the signal is stale, because every node that responds is cut off or behind; \

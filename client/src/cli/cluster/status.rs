@@ -11,6 +11,7 @@ use crate::cli::model::{self, describe};
 use crate::cli::output::json::member::{Counts, MemberView, PeerView, StatusView, VotersView};
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note, wrapped};
+use crate::cli::pool;
 use crate::cli::quorum::{Voters, to_wire, zone_warning};
 use crate::cli::region;
 use crate::cli::worker::summary;
@@ -30,8 +31,13 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
         return Err(no_response(context, &survey).await);
     }
     let mut view = view(&survey);
-    let (models, regions) =
-        tokio::join!(model::details(context, &survey), region::details(context, &survey));
+    let (models, regions, pools) = tokio::join!(
+        model::details(context, &survey),
+        region::details(context, &survey),
+        pool::details(context, &survey)
+    );
+    let pools = pools.unwrap_or_default();
+    view.pools = pools.iter().map(Into::into).collect();
     let (models, regions) = (models.unwrap_or_default(), regions.filter(|it| it.primary.is_some()));
     let region_line = regions.as_ref().and_then(region::describe::summary);
     view.regions = regions.map(|regions| Box::new(regions.into()));
@@ -51,7 +57,7 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
         let workers = is_terminal.then(|| summary::take(&mut view.peers, |peer| &peer.member));
         let workers = workers.flatten().unwrap_or_default();
         let details = workers.lines().map(str::to_owned).chain(region_line).chain(rollout);
-        print(context, &view, &silent, details)?;
+        print(context, &view, &silent, details.chain(pools.iter().map(pool::summary)))?;
     }
     Ok(exit)
 }
@@ -73,6 +79,7 @@ pub(crate) fn view(survey: &Survey) -> StatusView {
             .collect(),
         rollout: None,
         regions: None,
+        pools: Vec::new(),
     }
 }
 

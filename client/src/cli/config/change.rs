@@ -1,8 +1,11 @@
 //! Changes settings: validates values, shows the difference and checks the expected version.
 
-use atelier_client::{Author, Client, Error, Setting, SettingChange, SettingValue, Settings};
+use atelier_client::{
+    Author, Client, Error, ListSetting, Setting, SettingChange, SettingValue, Settings,
+};
 
 use super::args::{Assignment, ChangeArgs};
+use super::lists;
 use crate::cli::auth::limits;
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
@@ -12,13 +15,20 @@ use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note};
 
 /// The value of a setting that goes back to its default.
-const DEFAULT_WORD: &str = "default";
+pub(super) const DEFAULT_WORD: &str = "default";
 /// Settings of this prefix exist for every tenant, whether or not anybody has set them.
 const WEIGHT_PREFIX: &str = "queue.weight.";
 /// Likewise for the tenants whose jobs are all kept.
 const KEEP_PREFIX: &str = "archive.keep.";
 /// The greatest weight. The cluster tells the range only of those that are set, and a dry run does not ask it.
 const WEIGHT_MAX: u64 = 100;
+
+/// What one version of the settings changes.
+#[derive(Default)]
+pub(super) struct Changes {
+    pub(super) values: Vec<SettingChange>,
+    pub(super) lists: Vec<ListSetting>,
+}
 
 /// Changes settings as flags say, and shows what changed.
 ///
@@ -30,17 +40,22 @@ pub(crate) async fn carry_out(
     assignments: &[Assignment],
     args: &ChangeArgs,
 ) -> Result<Exit, Failure> {
-    let settings = client.settings().await?;
-    let changes: Vec<SettingChange> = assignments
-        .iter()
-        .map(|assignment| read(&settings, assignment))
-        .collect::<Result<_, _>>()?;
+    let (settings, lists) = client.settings_and_lists().await?;
+    let mut changes = Changes::default();
+    for assignment in assignments {
+        match lists::is_list(&lists, &assignment.key) {
+            true => changes.lists.push(lists::read(&lists, assignment)?),
+            false => changes.values.push(read(&settings, assignment)?),
+        }
+    }
     check_version(&settings, args)?;
-    if changes.iter().all(|change| holds(&settings, change)) {
+    lists::warn_of_mistakes(client, assignments).await;
+    changes.lists.retain(|list| list.items != lists::items(&lists, &list.key));
+    if changes.lists.is_empty() && changes.values.iter().all(|change| holds(&settings, change)) {
         note("nothing was changed: the settings already have these values");
         return report(context, settings.version, &[], args.dry_run);
     }
-    submit(context, client, &settings, &changes, args).await
+    submit(context, client, &settings, &lists, &changes, args).await
 }
 
 /// Whether a change would leave a setting as it is. One that is set to its default is as one that nobody set.
@@ -64,21 +79,28 @@ pub(crate) fn check_version(settings: &Settings, args: &ChangeArgs) -> Result<u6
 }
 
 /// Proposes changes against settings that were read, and shows what changed.
-pub(crate) async fn submit(
+pub(super) async fn submit(
     context: &Context,
     client: &Client,
     settings: &Settings,
-    changes: &[SettingChange],
+    lists: &[ListSetting],
+    changes: &Changes,
     args: &ChangeArgs,
 ) -> Result<Exit, Failure> {
     let expected = check_version(settings, args)?;
-    let differences: Vec<_> = changes.iter().map(|change| difference(settings, change)).collect();
+    let of_values = changes.values.iter().map(|change| difference(settings, change));
+    let of_list = |new: &ListSetting| {
+        SettingDifference::of_list(&new.key, lists::items(lists, &new.key), new.items.clone())
+    };
+    let differences = Vec::from_iter(of_values.chain(changes.lists.iter().map(of_list)));
     if args.dry_run {
         note("dry run: nothing was changed");
         return report(context, settings.version, &differences, true);
     }
     let author = Author { who: who(), why: args.reason.clone(), at_ms: 0 };
-    let after = client.set_settings(Some(expected), changes, &author).await.map_err(|error| {
+    let set =
+        client.set_settings_and_lists(Some(expected), &changes.values, &changes.lists, &author);
+    let (after, _) = set.await.map_err(|error| {
         let is_conflict = matches!(error, Error::Conflict { .. });
         let failure = Failure::from(error);
         let hint = "`atelier config history` shows the concurrent change; review it, then retry";

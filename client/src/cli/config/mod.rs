@@ -2,6 +2,7 @@
 
 pub(crate) mod args;
 pub(crate) mod change;
+mod lists;
 
 use std::collections::BTreeMap;
 
@@ -12,11 +13,11 @@ use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::Body;
 use crate::cli::output::json::queue::{
-    AuthorView, SettingDifference, SettingView, TrailView, VersionView,
+    AuthorView, ListView, SettingDifference, SettingView, TrailView, VersionView,
 };
 use crate::cli::output::text::{dash, note};
 use args::{ChangeArgs, ConfigCommand};
-use change::{carry_out, cells, find, submit, table};
+use change::{Changes, carry_out, cells, find, submit, table};
 
 pub(crate) async fn run(context: &Context, command: ConfigCommand) -> Result<Exit, Failure> {
     match command {
@@ -41,29 +42,36 @@ pub(crate) async fn run(context: &Context, command: ConfigCommand) -> Result<Exi
 }
 
 async fn get(context: &Context, reader: &Reader, keys: &[String]) -> Result<Exit, Failure> {
-    let settings = reader.client.settings().await?;
-    let wanted = |key: &String| {
-        find(&settings, key).ok_or_else(|| {
+    let (settings, all_lists) = reader.client.settings_and_lists().await?;
+    let (mut shown, mut lists): (Vec<&Setting>, _) = match keys {
+        [] => (settings.settings.iter().collect(), all_lists.clone()),
+        _ => (Vec::new(), Vec::new()),
+    };
+    for key in keys {
+        if lists::is_list(&all_lists, key) {
+            lists.push(lists::get(&all_lists, key)?);
+            continue;
+        }
+        shown.push(find(&settings, key).ok_or_else(|| {
             Failure::new(Exit::NotFound, format!("there is no setting {key}"))
                 .hint("`atelier config get` lists them")
-        })
-    };
-    let shown: Vec<&Setting> = match keys {
-        [] => settings.settings.iter().collect(),
-        keys => keys.iter().map(wanted).collect::<Result<_, _>>()?,
-    };
+        })?);
+    }
     if context.output.is_json() {
         let settings_version = settings.version;
         let settings = shown.into_iter().map(SettingView::from).collect();
-        reader.document(context, Body::Settings { settings_version, settings })?;
+        let lists = lists.iter().map(ListView::from).collect();
+        reader.document(context, Body::Settings { settings_version, settings, lists })?;
         return Ok(Exit::Ok);
     }
-    if let ([_], [one]) = (keys, shown.as_slice()) {
-        context.output.line(&one.value.to_string())?;
+    if let [key] = keys {
+        let value = shown.first().map(|setting| setting.value.to_string());
+        context.output.line(&value.unwrap_or_else(|| lists::items(&lists, key).join(",")))?;
         reader.told();
         return Ok(Exit::Ok);
     }
-    let rows: Vec<_> = shown.into_iter().map(cells).collect();
+    let mut rows: Vec<_> = shown.into_iter().map(cells).collect();
+    rows.extend(lists.iter().map(lists::cells));
     context.output.table(&["key", "value", "default", "range", "description"], &rows)?;
     note(&format!("version {}", settings.version));
     reader.told();
@@ -76,12 +84,14 @@ async fn diff(
     from: Option<u64>,
     to: Option<u64>,
 ) -> Result<Exit, Failure> {
-    let settings = reader.client.settings().await?;
+    let (settings, lists) = reader.client.settings_and_lists().await?;
     let differences = match from {
-        None => from_defaults(&settings),
+        None => [from_defaults(&settings), lists::from_defaults(&lists)].concat(),
         Some(from) => {
             let history = reader.client.settings_history().await?;
-            between(&settings, &history, from, to.unwrap_or(settings.version))?
+            let to = to.unwrap_or(settings.version);
+            let of_values = between(&settings, &history, from, to)?;
+            [of_values, lists::between(&lists, &history, from, to)].concat()
         }
     };
     if context.output.is_json() {
@@ -144,17 +154,19 @@ fn between(
     Ok(differs.map(difference).collect())
 }
 
-/// What held before beside what held after, key by key.
+/// What held before beside what held after, key by key, without the items of lists.
 fn pairs(
     version: &SettingsVersion,
 ) -> impl Iterator<Item = (&SettingChange, Option<SettingValue>)> {
-    version.before.iter().map(|before| {
+    version.before.iter().filter(|before| !lists::is_item(before)).map(|before| {
         let after = version.after.iter().find(|after| after.key == before.key);
         (before, after.and_then(|after| after.value))
     })
 }
 
 async fn history(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
+    // Read first, so that the history leads back from them.
+    let (_, lists) = reader.client.settings_and_lists().await?;
     let history = reader.client.settings_history().await?;
     if context.output.is_json() {
         let versions = history.iter().map(VersionView::from).collect();
@@ -163,16 +175,18 @@ async fn history(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
     }
     let mut rows = Vec::new();
     for version in &history {
-        for (before, after) in pairs(version) {
-            rows.push(vec![
+        let of_values = pairs(version)
+            .map(|(before, after)| vec![before.key.clone(), word(before.value), word(after)]);
+        let of_lists = lists::between(&lists, &history, version.version - 1, version.version);
+        for cells in of_values.chain(of_lists.iter().map(SettingDifference::cells)) {
+            let mut row = vec![
                 version.version.to_string(),
                 context.output.moment(version.author.at_ms),
                 dash(filled(&version.author.who)),
-                before.key.clone(),
-                word(before.value),
-                word(after),
-                dash(filled(&version.author.why)),
-            ]);
+            ];
+            row.extend(cells);
+            row.push(dash(filled(&version.author.why)));
+            rows.push(row);
         }
     }
     let header = ["version", "time", "user", "key", "before", "after", "reason"];
@@ -183,7 +197,7 @@ async fn history(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
 
 async fn undo(context: &Context, mut change: ChangeArgs) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
-    let settings = client.settings().await?;
+    let (settings, lists) = client.settings_and_lists().await?;
     let history = client.settings_history().await?;
     let Some(last) = history.first() else {
         return Err(Failure::new(Exit::Conflict, "there is no change to revert")
@@ -200,7 +214,9 @@ async fn undo(context: &Context, mut change: ChangeArgs) -> Result<Exit, Failure
     if change.reason.is_empty() {
         change.reason = format!("takes version {} back", last.version);
     }
-    submit(context, &client, &settings, &last.before, &change).await
+    let values = last.before.iter().filter(|it| !lists::is_item(it)).cloned().collect();
+    let changes = Changes { values, lists: lists::before(&lists, last) };
+    submit(context, &client, &settings, &lists, &changes, &change).await
 }
 
 async fn trail(context: &Context, reader: &Reader, limit: u32) -> Result<Exit, Failure> {

@@ -8,7 +8,7 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::files::{self, check_output};
 use crate::cli::output::json::cluster::DoctorView;
 use crate::cli::output::json::member::MemberView;
-use crate::cli::output::json::queue::{QueueView, SettingView, VersionView};
+use crate::cli::output::json::queue::{ListView, QueueView, SettingView, VersionView};
 use crate::cli::output::json::{self, Body, Document};
 use crate::cli::output::text::{dash, note};
 
@@ -18,10 +18,11 @@ const PACKED: [&str; 7] = ["gz", "tgz", "bz2", "xz", "zst", "zip", "7z"];
 /// Settings, their history, and how full the queue is: what a helper asks for next. What nobody tells is left out.
 pub(super) async fn records(client: &Client) -> Vec<(&'static str, Body)> {
     let (settings, history, queue) =
-        tokio::join!(client.settings(), client.settings_history(), client.queue_stats());
-    let settings = settings.ok().map(|told| {
+        tokio::join!(client.settings_and_lists(), client.settings_history(), client.queue_stats());
+    let settings = settings.ok().map(|(told, lists)| {
+        let lists = lists.iter().map(ListView::from).collect();
         let settings = told.settings.iter().map(SettingView::from).collect();
-        ("settings.json", Body::Settings { settings_version: told.version, settings })
+        ("settings.json", Body::Settings { settings_version: told.version, settings, lists })
     });
     let history = history.ok().map(|told| {
         let versions = told.iter().map(VersionView::from).collect();

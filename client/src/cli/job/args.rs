@@ -101,7 +101,7 @@ pub(crate) enum JobCommand {
         /// Job id
         id: JobId,
     },
-    /// Wait for a job and download its images
+    /// Wait for a job and download its images, or a workflow's files
     Fetch(FetchArgs),
     /// Cancel jobs
     Cancel {
@@ -134,7 +134,8 @@ pub(crate) enum JobCommand {
 pub(crate) struct FetchArgs {
     /// Job id
     pub(crate) id: JobId,
-    /// Output file, like -o of `atelier generate` [default: JOB_ID.png]
+    /// Output file, like -o of `atelier generate`; for a workflow, a directory [default: JOB_ID.png
+    /// or JOB_ID/]
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
     /// Same as --to; text, json, yaml and name are the same as --format
@@ -166,6 +167,13 @@ pub(crate) struct ListArgs {
     /// List the requests to this served model instead of image jobs
     #[arg(long, value_name = "MODEL")]
     pub(crate) served: Option<String>,
+    /// List only the jobs of this pool
+    #[arg(
+        long,
+        value_parser = NonEmptyStringValueParser::new(),
+        conflicts_with_all = ["served", "kept", "purged"]
+    )]
+    pub(crate) pool: Option<String>,
     /// List only jobs whose prompt contains this text, in any case
     #[arg(
         long,

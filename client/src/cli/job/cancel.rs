@@ -56,7 +56,7 @@ pub(super) async fn run(
         let (total, jobs) = (jobs.len() as u64, views.collect());
         context.output.document(&Document::from(Body::Jobs { jobs, total, next: None }))?;
     } else {
-        table(context, jobs.iter().map(|(job, _)| job))?;
+        table(context, jobs.iter().map(|(job, known)| (job, known)))?;
     }
     if left.is_empty() {
         return Ok(exit);

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use atelier_client::{Accepted, Client, Image, Job, JobInfo, JobRequest, Preview, WaitingReason};
+use atelier_client::{Accepted, Client, Event, Image, JobInfo, JobRequest, Preview, WaitingReason};
+use atelier_workflow::media;
 use tokio::time::Instant;
 
 use super::args::GenerateArgs;
@@ -41,35 +42,48 @@ pub(crate) async fn run(context: &Context, args: GenerateArgs) -> Result<Exit, F
     let mut previews = args.preview.map(Previews::to).transpose()?;
     let request = InputImages::new(&args.wanted).attach(&client, request, &args.wanted).await?;
     let mut timeline = Timeline::new(Instant::now());
-    let (progress, waiting) = (Progress::new(&context.line), Waiting::default());
+    let progress = Progress::new(&context.line);
     progress.say(&format!("submitting job {}", request.get_job_id()));
     let accepted = client.submit_request(&request).await?;
-    context.say_on_interrupt(goes_on(&accepted.job.to_string()));
-    let mut shown = Shown::default();
-    let finish = stall::finish(context, &client, accepted.job, |job, event| {
-        shown.update(job, &progress);
+    let job = wait(context, &client, &progress, &accepted, |event| {
         timeline.observe(event, Instant::now());
-        waiting.observe(event);
-        progress.tell(event);
         if let (Some(previews), Some(preview)) = (&mut previews, &event.preview) {
             previews.show(preview);
         }
     });
-    let say = |words: &str| progress.remark(words);
-    let ended = told_while(context, &client, &waiting, say, finish).await.map_err(Failure::from);
-    let job =
-        ended.map_err(|failure| match accepted.duplicate && failure.exit == Exit::NotFound {
-            // A key outlives its job.
-            true => failure.hint(
-                "the job with this key finished earlier and has been deleted; use another \
-                     --idempotency-key",
-            ),
-            false => failure,
-        })?;
+    let job = job.await?;
     let images = args.metadata.apply(&job, client.fetch(job.summary()).await?);
     drop(progress);
     let timeline = timeline.finish(Instant::now());
     deliver(context, args.output, &job, &images, accepted.duplicate, Some(&timeline))
+}
+
+/// Waits for a job that was just submitted, and shows its progress and its warnings.
+pub(crate) async fn wait(
+    context: &Context,
+    client: &Client,
+    progress: &Progress,
+    accepted: &Accepted,
+    mut on_event: impl FnMut(&Event),
+) -> Result<JobInfo, Failure> {
+    context.say_on_interrupt(goes_on(&accepted.job.to_string()));
+    let (mut shown, waiting) = (Shown::default(), Waiting::default());
+    let finish = stall::finish(context, client, accepted.job, |job, event| {
+        shown.update(job, progress);
+        waiting.observe(event);
+        progress.tell(event);
+        on_event(event);
+    });
+    let say = |words: &str| progress.remark(words);
+    let ended = told_while(context, client, &waiting, say, finish).await.map_err(Failure::from);
+    ended.map_err(|failure| match accepted.duplicate && failure.exit == Exit::NotFound {
+        // A key outlives its job.
+        true => failure.hint(
+            "the job with this key finished earlier and has been deleted; use another \
+             --idempotency-key",
+        ),
+        false => failure,
+    })
 }
 
 /// The file that shows what the picture will be.
@@ -124,7 +138,11 @@ pub(crate) fn deliver(
         }
         return Ok(Exit::Ok);
     }
-    let output = output.unwrap_or_else(|| PathBuf::from(format!("{}.png", job.job)));
+    if let Some(warning) = files::format_warning(images).filter(|_| output.is_some()) {
+        note(&format!("warning: {warning}"));
+    }
+    let extension = media::extension(&images[0].artifact.media_type);
+    let output = output.unwrap_or_else(|| PathBuf::from(format!("{}.{extension}", job.job)));
     let paths = files::write(&output, images).map_err(|error| not_lost(error.into()))?;
     let files: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
     if context.output.is_json() {
@@ -137,20 +155,27 @@ pub(crate) fn deliver(
     for file in &files {
         context.output.line(file)?;
     }
-    context.output.line(&story(job, timeline))?;
+    context.output.line(&story(info, timeline))?;
     Ok(Exit::Ok)
 }
 
 /// Job, peer, seed and times in one line.
-fn story(job: &Job, timeline: Option<&Timeline>) -> String {
+fn story(job: &JobInfo, timeline: Option<&Timeline>) -> String {
     let mut text = format!("job {}, generated on node {}", job.job, dash(job.node));
+    if let Some(pool) = job.pool() {
+        text += &format!(" of pool {pool}");
+    }
     if let Some(parameters) = &job.parameters {
         text += &format!(", seed {}", parameters.seed);
     }
     if let Some(timeline) = timeline {
         let stages = timeline.rows().map(|(stage, took)| format!("{stage} {}", seconds(took)));
         let total = timeline.rows().iter().map(|(_, took)| *took).sum();
-        text += &format!(", in {} ({})", seconds(total), stages.join(", "));
+        text += &format!(", in {}", seconds(total));
+        // A pool's server does not report its stages.
+        if job.pool().is_none() {
+            text += &format!(" ({})", stages.join(", "));
+        }
     }
     text
 }
@@ -161,10 +186,20 @@ pub(crate) async fn submit(
     request: &JobRequest,
 ) -> Result<Exit, Failure> {
     let accepted = client.submit_request(request).await?;
+    report_accepted(context, client, accepted, Some(request.get_seed())).await
+}
+
+/// Prints the id and the warnings of a job that is not waited for. A workflow has no `seed`.
+pub(crate) async fn report_accepted(
+    context: &Context,
+    client: &Client,
+    accepted: Accepted,
+    seed: Option<u64>,
+) -> Result<Exit, Failure> {
     let (job, Accepted { duplicate, log_index, .. }) = (accepted.job.to_string(), accepted);
     context.say_on_interrupt(goes_on(&job));
     if context.output.is_json() {
-        let (job, seed) = (job.clone(), request.get_seed());
+        let job = job.clone();
         context.output.document(&Document::from(Body::Submitted {
             job,
             duplicate,
@@ -173,9 +208,10 @@ pub(crate) async fn submit(
         }))?;
     } else {
         context.output.line(&job)?;
+        let place = if seed.is_some() { "FILE" } else { "DIR" };
         note(&match duplicate {
             true => format!("already accepted earlier; see: atelier job show {job}"),
-            false => format!("accepted; fetch it with: atelier job fetch {job} --to FILE"),
+            false => format!("accepted; fetch it with: atelier job fetch {job} --to {place}"),
         });
     }
     match warnings::read(client, accepted.job).await {

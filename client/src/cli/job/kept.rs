@@ -35,7 +35,7 @@ pub(super) async fn run(context: &Context, args: ListArgs) -> Result<Exit, Failu
             job.artifacts.len().to_string(),
             job.tenant.clone(),
             context.output.moment(job.submitted_ms),
-            prompt_cell(job),
+            prompt_cell(info),
         ]
     };
     let rows: Vec<_> = list.jobs.iter().map(row).collect();

@@ -9,7 +9,7 @@ mod keep;
 mod kept;
 mod list;
 mod named_options;
-mod options;
+pub(crate) mod options;
 mod pause_notice;
 mod purge;
 mod retry;

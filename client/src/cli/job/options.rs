@@ -86,8 +86,14 @@ pub(crate) struct JobOptions {
     /// Apply a LoRA that `atelier lora list` shows; repeatable [default weight: 1]
     #[arg(long = "lora", value_name = "NAME:WEIGHT")]
     pub(crate) loras: Vec<Lora>,
-    /// Run only on this model version (name or id); the job is rejected unless it is active
-    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    /// Run only on this model version (name or id), which must be active, or on this openai-images
+    /// pool
+    #[arg(
+        long,
+        visible_alias = "model",
+        value_name = "NAME",
+        value_parser = NonEmptyStringValueParser::new()
+    )]
     pub(crate) model_version: Option<String>,
     /// Archive the results in object storage, so that they outlast the retention
     #[arg(long)]
@@ -131,8 +137,6 @@ pub(crate) struct JobOptions {
 impl JobOptions {
     /// Returns the request, without the input image, which has to be uploaded first.
     pub(crate) fn request(&self, prompt: &str) -> JobRequest {
-        let traceparent = std::env::var("TRACEPARENT").ok();
-        let traceparent = traceparent.filter(|text| text.len() == TRACEPARENT_BYTES);
         let mut request = JobRequest::new(prompt)
             .raw_prompt(self.raw_prompt)
             .width(self.width)
@@ -147,7 +151,7 @@ impl JobOptions {
             .max_runtime_s(self.max_runtime)
             .model_version(self.model_version.as_deref().unwrap_or_default())
             .keep(self.keep)
-            .trace(traceparent.unwrap_or_default(), "");
+            .trace(traceparent(), "");
         request = self.job_id.into_iter().fold(request, JobRequest::job_id);
         request = self.strength.into_iter().fold(request, JobRequest::strength);
         request = self.guidance.into_iter().fold(request, JobRequest::guidance);
@@ -180,6 +184,12 @@ impl JobOptions {
     }
 }
 
+/// Returns the trace that the environment names; empty for none.
+pub(crate) fn traceparent() -> String {
+    let traceparent = std::env::var("TRACEPARENT").ok();
+    traceparent.filter(|text| text.len() == TRACEPARENT_BYTES).unwrap_or_default()
+}
+
 /// Refuses a strength that the cluster would, and 0, which it takes for the default.
 pub(crate) fn strength(strength: f64) -> Result<f64, String> {
     let is_valid = (STRENGTH_MIN..=1.0).contains(&strength);
@@ -188,7 +198,7 @@ pub(crate) fn strength(strength: f64) -> Result<f64, String> {
 }
 
 /// Reads a time of whole seconds.
-fn whole_seconds(text: &str) -> Result<u32, String> {
+pub(crate) fn whole_seconds(text: &str) -> Result<u32, String> {
     let time = duration(text)?;
     let seconds = u32::try_from(time.as_secs()).ok().filter(|seconds| *seconds > 0);
     match seconds {

@@ -51,6 +51,7 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
     rows.extend(info.and_then(JobInfo::waiting_reason).map(|it| ("waiting", it.to_string())));
     let moment = |ms: u64| context.output.moment(ms);
     rows.extend((!job.model.is_empty()).then(|| ("model", job.model.clone())));
+    rows.extend(info.and_then(JobInfo::pool).map(|pool| ("pool", pool.to_owned())));
     rows.extend(info.and_then(JobInfo::path).map(|path| ("path", path.to_owned())));
     rows.extend((archive != ArchiveState::NotKept).then(|| ("archive", archive.to_string())));
     rows.extend(job.retry_at_ms.map(|ms| ("retry at", moment(ms))));
@@ -72,6 +73,11 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
         rows.push(("images", parameters.images.to_string()));
         let loras = parameters.loras.iter();
         rows.extend(loras.map(|lora| ("lora", format!("{}:{}", lora.name, lora.weight))));
+    }
+    if let Some(workflow) = info.and_then(JobInfo::workflow) {
+        rows.push(("workflow", format!("{} ({} nodes)", workflow.request, workflow.nodes)));
+        rows.push(("prompt", dash(Some(workflow.summary).filter(|text| !text.is_empty()))));
+        rows.extend(workflow.inputs.into_iter().map(|name| ("input", name)));
     }
     rows.extend(info.into_iter().flat_map(JobInfo::options));
     rows.extend(info.and_then(JobInfo::control_image).map(|it| ("control_image", it.to_owned())));

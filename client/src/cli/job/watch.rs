@@ -15,6 +15,7 @@ use crate::cli::output::files::check_picture;
 use crate::cli::output::json::Document;
 use crate::cli::output::metadata::Metadata;
 use crate::cli::output::progress::Progress;
+use crate::cli::workflow::save;
 
 pub(super) async fn watch(context: &Context, id: JobId) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_ASK)?;
@@ -61,12 +62,13 @@ pub(super) async fn fetch(
     metadata: Metadata,
     to: Option<PathBuf>,
 ) -> Result<Exit, Failure> {
-    if let Some(to) = &to {
-        check_picture(to)?;
-    }
     let client = context.patient_client()?;
     // Asked first, so that an unknown id fails at once rather than being waited for.
     let known = client.job_info(id).await?;
+    let is_workflow = known.workflow().is_some();
+    if let Some(to) = &to {
+        if is_workflow { save::check(to) } else { check_picture(to) }?;
+    }
     let (progress, mut shown) = (Progress::new(&context.line), Shown::default());
     shown.update(&known, &progress);
     let job = if known.phase() == Phase::Succeeded {
@@ -82,6 +84,9 @@ pub(super) async fn fetch(
         told_while(context, &client, &waiting, say, finish).await?
     };
     drop(progress);
+    if is_workflow {
+        return save::deliver(context, &client, &job, to, true).await;
+    }
     let images = metadata.apply(&job, client.fetch(job.summary()).await?);
     deliver(context, to, &job, &images, true, None)
 }

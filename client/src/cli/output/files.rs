@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use atelier_client::{Image, Preview};
+use tempfile::NamedTempFile;
 
 use crate::cli::failure::{Exit, Failure};
 
@@ -32,6 +33,12 @@ pub(crate) fn write_preview(path: &Path, preview: &Preview) -> anyhow::Result<()
 
 /// Beside its place first and then renamed, so that a reader never sees half a picture.
 pub(crate) fn write_one(path: &Path, bytes: &[u8], durable: bool) -> anyhow::Result<()> {
+    staged(path, bytes, durable)?.persist(path).map_err(|failed| failed.error)?;
+    Ok(())
+}
+
+/// Writes a temporary file in the directory of `path`.
+pub(crate) fn staged(path: &Path, bytes: &[u8], durable: bool) -> std::io::Result<NamedTempFile> {
     let mut builder = tempfile::Builder::new();
     // Readable as any other new file: the process's mask takes away what it should.
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o666);
@@ -43,8 +50,13 @@ pub(crate) fn write_one(path: &Path, bytes: &[u8], durable: bool) -> anyhow::Res
     if durable {
         file.as_file().sync_all()?;
     }
-    file.persist(path).map_err(|failed| failed.error)?;
-    Ok(())
+    Ok(file)
+}
+
+/// Returns a warning if an image is no PNG, although its file's name says so.
+pub(crate) fn format_warning(images: &[Image]) -> Option<String> {
+    let other = images.iter().map(|it| &it.artifact.media_type).find(|it| *it != "image/png")?;
+    Some(format!("the pool's server returned {other} instead of a PNG; it is saved unchanged"))
 }
 
 /// Where the file lies.

@@ -1,6 +1,7 @@
 //! Shows a job's progress: one live line on a terminal, plain lines elsewhere.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -50,6 +51,12 @@ impl Progress {
         });
         *line.bar() = bar;
         Self { narrator: RefCell::default(), line: line.clone() }
+    }
+
+    /// Gives the nodes of a workflow their titles, by id.
+    pub(crate) fn with_titles(self, titles: BTreeMap<String, String>) -> Self {
+        self.narrator.borrow_mut().titles = titles;
+        self
     }
 
     pub(crate) fn say(&self, text: &str) {
@@ -111,6 +118,7 @@ impl Drop for Progress {
 struct Narrator {
     last: String,
     node: Option<NodeId>,
+    titles: BTreeMap<String, String>,
 }
 
 impl Narrator {
@@ -148,6 +156,13 @@ impl Narrator {
         let Some(at) = event.progress.as_ref().filter(|at| at.token == event.job.token) else {
             return peer;
         };
+        if let Some(id) = at.stage.workflow_node() {
+            let title = self.titles.get(id).map(|title| format!(" ({title})")).unwrap_or_default();
+            return match at.steps {
+                0 => format!("{peer}, workflow node {id}{title}"),
+                steps => format!("{peer}, workflow node {id}{title}, step {} of {steps}", at.step),
+            };
+        }
         let images = event.job.parameters.as_ref().map_or(1, |parameters| parameters.images);
         let image = match images {
             0 | 1 => String::new(),

@@ -13,6 +13,7 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::Body;
 use crate::cli::output::json::queue::{QueueView, SettingView};
 use crate::cli::output::text::{dash, note};
+use crate::cli::pool;
 use args::QueueCommand;
 use pause::{PAUSED, authored, paused_by};
 
@@ -86,7 +87,8 @@ async fn limits(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
     if context.output.is_json() {
         let (settings_version, settings) =
             (settings.version, bounds.map(SettingView::from).collect());
-        reader.document(context, Body::Settings { settings_version, settings })?;
+        reader
+            .document(context, Body::Settings { settings_version, settings, lists: Vec::new() })?;
         return Ok(Exit::Ok);
     }
     let rows: Vec<_> = bounds.map(cells).collect();
@@ -98,8 +100,9 @@ async fn limits(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
 async fn stats(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
     let stats = reader.client.queue_stats().await?;
     let served = reader.client.served_queues().await?;
+    let pools = pool::list_if_supported(&reader.client).await?;
     if context.output.is_json() {
-        reader.document(context, Body::Queue(QueueView::with_served(&stats, &served)))?;
+        reader.document(context, Body::Queue(QueueView::new(&stats, &served, &pools)))?;
         return Ok(Exit::Ok);
     }
     totals(context, &stats)?;
@@ -134,6 +137,10 @@ async fn stats(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
         context.output.line("")?;
         let header = ["served model", "queued", "leased", "slots", "limit", "oldest"];
         context.output.table(&header, &rows.collect::<Vec<_>>())?;
+    }
+    if !pools.is_empty() {
+        context.output.line("")?;
+        pool::table(context, &pools)?;
     }
     reader.told();
     Ok(Exit::Ok)

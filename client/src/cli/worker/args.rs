@@ -35,6 +35,9 @@ pub(crate) struct TokenArgs {
     /// Where workers reach a node's gRPC port; may be repeated [default: the members' addresses]
     #[arg(long = "address", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(crate) addresses: Vec<String>,
+    /// Let its workers serve only this pool [default: any queue]
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) pool: Option<String>,
     #[command(flatten)]
     pub(crate) audit: AuditArgs,
 }

@@ -13,6 +13,7 @@ use crate::cli::output::json::Body;
 use crate::cli::output::json::fleet::WorkerView;
 use crate::cli::output::json::member::MemberView;
 use crate::cli::output::text::{dash, note};
+use crate::cli::pool;
 use args::WorkerCommand;
 
 const HEADER: [&str; 11] =
@@ -32,7 +33,8 @@ async fn list(context: &Context, reader: Reader) -> Result<Exit, Failure> {
         reader.document(context, Body::Workers { workers })?;
         return Ok(Exit::Ok);
     }
-    context.output.table(&HEADER, &Vec::from_iter(workers.iter().map(row)))?;
+    let pools = workers.iter().map(|worker| worker.pool.as_ref());
+    pool::table_with_column(context, &HEADER, workers.iter().map(row).zip(pools))?;
     let members = Vec::from_iter(workers.iter().map(|it| MemberView::from(&it.member)));
     note(&match members.is_empty() {
         true => "no ephemeral worker has joined; see `atelier worker token --help`".to_owned(),

@@ -1,6 +1,6 @@
 //! `atelier worker token`: creates a worker key, and prints the token that contains it.
 
-use atelier_client::{AnonymousAccess, ApiKey, NewWorkerToken, WorkerToken};
+use atelier_client::{AnonymousAccess, ApiKey, Client, NewWorkerToken, WorkerToken};
 
 use super::args::TokenArgs;
 use crate::cli::auth::keys::{check_name, expiry, not_created, orphan_hint, print_secret};
@@ -12,9 +12,13 @@ use crate::cli::output::text::note;
 pub(super) async fn run(context: &Context, args: TokenArgs) -> Result<Exit, Failure> {
     check_name(&args.name)?;
     let mut new = NewWorkerToken::new(args.name);
-    (new.expires_in, new.addresses) = (args.expires, args.addresses);
+    (new.expires_in, new.addresses, new.pool) = (args.expires, args.addresses, args.pool);
     let (client, key, name) = (context.client(PATIENCE_CHANGE)?, ApiKey::generate()?, &new.name);
     let is_open = client.who_am_i().await?.anonymous == AnonymousAccess::Admin;
+    let flags = match &new.pool {
+        Some(pool) => pool_flags(&client, pool).await?,
+        None => String::new(),
+    };
     context.say_on_interrupt(orphan_hint(name));
     let created = client.create_worker_token(&key, &new, &args.audit.author()).await;
     let token = created.map_err(|error| not_created(name, error))?;
@@ -29,12 +33,23 @@ pub(super) async fn run(context: &Context, args: TokenArgs) -> Result<Exit, Fail
     print_secret(context, name, token.expose_secret(), body)?;
     note(&format!(
         "created key {name} (role worker, expires {}); the token cannot be shown again\n\
-         on each machine that can reach {}, run: atelierd worker TOKEN",
+         on each machine that can reach {}, run: atelierd worker TOKEN{flags}",
         expiry(&token.key),
         token.addresses.join(" or "),
     ));
     warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
     Ok(Exit::Ok)
+}
+
+/// Returns the flags with which a worker serves a pool. Its first worker creates a new one.
+async fn pool_flags(client: &Client, pool: &str) -> Result<String, Failure> {
+    let known = client.list_pools().await?.into_iter().find(|it| it.name == pool);
+    let protocol = known.map(|known| known.protocol).unwrap_or_else(|| {
+        note(&format!("there is no pool {pool} yet; its first worker creates it"));
+        "comfyui".to_owned()
+    });
+    let upstream = if protocol == "comfyui" { "http://127.0.0.1:8188" } else { "URL" };
+    Ok(format!(" --upstream {upstream} --protocol {protocol} --serves {pool}"))
 }
 
 fn warnings(token: &WorkerToken, is_open: bool) -> Vec<&'static str> {

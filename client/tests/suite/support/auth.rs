@@ -95,7 +95,8 @@ impl Auth for Service {
         let expires_ms = if new.expires_in_s > 0 { now_ms() + new.expires_in_s * 1000 } else { 0 };
         let (id, created_ms) = (new.fingerprint[..16].to_owned(), now_ms());
         let (name, role, tenant) = (new.name, new.role, new.tenant);
-        let key = wire::Key { id, name, role, tenant, created_ms, expires_ms };
+        let pool = if super::lock(&self.world).pools.is_some() { new.pool } else { String::new() };
+        let key = wire::Key { id, name, role, tenant, created_ms, expires_ms, pool };
         self.access(|access| {
             access.keys.push((new.fingerprint, key.clone()));
             Ok(key)

@@ -1,6 +1,6 @@
 //! The queue and the settings of a scripted cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use atelier_proto::client::v1 as wire;
@@ -21,6 +21,8 @@ pub(crate) struct Settings {
     version: u64,
     values: BTreeMap<String, (wire::SettingValue, u64)>,
     history: Vec<wire::SettingsVersion>,
+    /// Without it, lists are ignored, as by an older node.
+    pub(super) has_lists: bool,
 }
 
 /// A change of members as it was asked for.
@@ -63,18 +65,45 @@ impl Settings {
         ];
         let limits = self.values.keys().filter(|key| key.starts_with("limits."));
         settings.extend(limits.map(|key| setting(key, number(0), 10_000_000, "", "")));
-        wire::SettingsReply { version: self.version, settings }
+        wire::SettingsReply { version: self.version, settings, lists: self.lists() }
+    }
+
+    fn lists(&self) -> Vec<wire::ListSetting> {
+        let mut lists = BTreeMap::from([("comfy.pool", Vec::new())]);
+        for (key, item) in self.values.keys().filter_map(|key| key.split_once('=')) {
+            lists.entry(key).or_default().push(item.to_owned());
+        }
+        let list = |(key, items): (&str, Vec<String>)| wire::ListSetting {
+            key: key.to_owned(),
+            items,
+            ..Default::default()
+        };
+        lists.into_iter().filter(|_| self.has_lists).map(list).collect()
+    }
+
+    /// Each item that a list gains or loses is a flag.
+    fn item_changes(&self, list: &wire::ListSetting) -> Vec<wire::SettingChange> {
+        let prefix = format!("{}=", list.key);
+        let old = BTreeSet::from_iter(self.values.keys().filter_map(|it| it.strip_prefix(&prefix)));
+        let new = BTreeSet::from_iter(list.items.iter().map(String::as_str));
+        let change = |item: &&str| wire::SettingChange {
+            key: format!("{prefix}{item}"),
+            value: value(wire::setting_value::Value::Flag(true)).filter(|_| new.contains(item)),
+        };
+        old.symmetric_difference(&new).map(change).collect()
     }
 
     pub(super) fn set(
         &mut self,
-        request: wire::SetSettingsRequest,
+        mut request: wire::SetSettingsRequest,
     ) -> Result<wire::SettingsReply, Status> {
         if request.expected_version.is_some_and(|expected| expected != self.version) {
             let text = format!("the settings have version {} by now", self.version);
             return Err(Status::failed_precondition(text));
         }
         self.version += 1;
+        let lists = request.lists.iter().filter(|_| self.has_lists);
+        request.changes.extend(lists.flat_map(|list| self.item_changes(list)));
         let before = request.changes.iter().map(|change| {
             let value = self.values.get(&change.key).map(|(value, _)| *value);
             wire::SettingChange { key: change.key.clone(), value }
@@ -129,7 +158,11 @@ impl World {
             terminal: 5,
             state_digest: "ab".repeat(32),
             members: self.seen_by(node),
-            features: if self.fleet.is_some() { atelier_client::FLEET_LEVEL } else { 2 },
+            features: match (&self.pools, &self.fleet) {
+                (Some(_), _) => atelier_client::POOLS_LEVEL,
+                (None, Some(_)) => atelier_client::FLEET_LEVEL,
+                (None, None) => 2,
+            },
             paused: self.settings.paused(),
             cluster: "studio".into(),
             ..own
@@ -223,12 +256,14 @@ impl World {
     }
 
     pub(super) fn list(&self, request: wire::ListJobsRequest) -> wire::ListJobsReply {
-        let wire::ListJobsRequest { phases, limit, after, .. } = request;
+        let wire::ListJobsRequest { phases, limit, after, pool, .. } = request;
         // The phase in which a job ends is told before it has ended, but for those that failed.
         let failed = i32::from(wire::Phase::Failed);
         let some_failed = self.jobs.values().any(|job| job.phase == failed);
         let told_apart = phases == [failed] && some_failed;
-        let is_asked = |job: &&wire::Job| !told_apart || job.phase == failed;
+        let is_in_pool =
+            |job: &wire::Job| self.pools.is_none() || ["", &*job.pool].contains(&&*pool);
+        let is_asked = |job: &&wire::Job| (!told_apart || job.phase == failed) && is_in_pool(job);
         let all: Vec<_> = self.jobs.values().rev().filter(is_asked).cloned().collect();
         let total = all.len() as u64;
         let behind = all.into_iter().filter(|job| after.is_empty() || job.job_id < after);
@@ -273,6 +308,7 @@ impl World {
             jobs_max: 100_000,
             tenant_jobs_max: 0,
             served: Vec::new(),
+            pools: Vec::new(),
         }
     }
 

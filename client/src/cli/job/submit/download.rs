@@ -172,6 +172,7 @@ impl Downloads {
             let name = PathBuf::from(format!("{:06}-{}.png", entry.number, job.id()));
             names = (0..images.len()).map(|at| files::numbered(&name, at, images.len())).collect();
         }
+        entry.warnings.extend(files::format_warning(&images));
         for (name, image) in names.iter().zip(&images) {
             // The directory may have changed since the file was read.
             check_place(&self.directory, name).map_err(anyhow::Error::msg)?;

@@ -94,7 +94,7 @@ impl Tally {
         self.earlier += u64::from(duplicate);
         let job = job.to_string();
         if context.output.is_json() {
-            let body = Body::Submitted { job, duplicate, log_index, seed };
+            let body = Body::Submitted { job, duplicate, log_index, seed: Some(seed) };
             return context.output.document_line(&Document::from(body));
         }
         if self.has_bar {

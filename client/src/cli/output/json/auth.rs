@@ -13,6 +13,8 @@ pub(crate) struct KeyView {
     tenant: Option<String>,
     created: String,
     expires: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pool: Option<String>,
     /// Left out if they were not read.
     #[serde(flatten)]
     limits: Option<LimitsView>,
@@ -71,6 +73,7 @@ impl From<KeyInfo> for KeyView {
             tenant: key.tenant,
             created: rfc3339(key.created_ms),
             expires: key.expires_ms.map(rfc3339),
+            pool: key.pool,
             limits: None,
         }
     }

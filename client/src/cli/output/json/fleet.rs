@@ -36,6 +36,8 @@ pub(crate) struct WorkerView {
     leases: u32,
     restarts: u64,
     version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pool: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -94,6 +96,7 @@ impl From<EphemeralWorker> for WorkerView {
             leases: member.leases,
             restarts: worker.restarts,
             version: worker.version,
+            pool: worker.pool,
         }
     }
 }

@@ -8,6 +8,7 @@ use atelier_prompt::options::named;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use super::pool::WorkflowView;
 use crate::cli::output::text::{filled, rfc3339};
 
 /// How long each stage took, as the client saw it.
@@ -54,6 +55,10 @@ pub(crate) struct JobView {
     path: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     waiting_reason: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pool: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    workflow: Option<Box<WorkflowView>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -125,9 +130,11 @@ impl JobView {
         Self::from(job.summary()).with_options(job)
     }
 
-    /// Adds what [`Job`] lacks: the sampling, ControlNet and upscale options, and why it waits.
+    /// Adds what [`Job`] lacks: the named options, why it waits, its pool and its workflow.
     pub(crate) fn with_options(mut self, job: &JobInfo) -> Self {
         self.waiting_reason = job.waiting_reason().map(WaitingReason::word);
+        self.pool = job.pool().map(str::to_owned);
+        self.workflow = job.workflow().map(|workflow| Box::new(workflow.into()));
         let typed = |(name, text): (&str, String)| {
             (name.to_owned(), text.parse().map_or_else(|_| text.into(), Value::Number))
         };
@@ -187,6 +194,8 @@ impl From<&Job> for JobView {
             served_model: job.served_model().map(str::to_owned),
             path: None,
             waiting_reason: None,
+            pool: None,
+            workflow: None,
         }
     }
 }

@@ -6,6 +6,7 @@ use atelier_client::{Member, Status};
 use serde::Serialize;
 
 use super::model::RolloutView;
+use super::pool::PoolView;
 use super::region::RegionsView;
 use crate::cli::output::text::{dash, filled};
 use crate::cli::quorum::Voters;
@@ -30,6 +31,8 @@ pub(crate) struct StatusView {
     /// The regions, if one is primary.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) regions: Option<Box<RegionsView>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) pools: Vec<PoolView>,
 }
 
 #[derive(Debug, Serialize)]

@@ -10,6 +10,7 @@ pub(crate) mod fleet;
 pub(crate) mod job;
 pub(crate) mod member;
 pub(crate) mod model;
+pub(crate) mod pool;
 pub(crate) mod queue;
 pub(crate) mod region;
 pub(crate) mod stale;
@@ -32,7 +33,10 @@ use fleet::{ScalingView, UsageView, WorkerView};
 use job::{JobView, ProgressView, Seconds};
 use member::{LossView, MemberView, StatusView, VotersView};
 use model::{ControlNetView, LoraView, ModelsView};
-use queue::{NotPurgedView, QueueView, SettingDifference, SettingView, TrailView, VersionView};
+use pool::{OutputFileView, PoolView};
+use queue::{
+    ListView, NotPurgedView, QueueView, SettingDifference, SettingView, TrailView, VersionView,
+};
 use region::RegionsView;
 use stale::StaleView;
 use top::TopView;
@@ -84,7 +88,9 @@ pub(crate) enum Body {
         job: String,
         duplicate: bool,
         log_index: u64,
-        seed: u64,
+        /// A workflow has none.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        seed: Option<u64>,
     },
     Refused {
         line: u64,
@@ -109,6 +115,16 @@ pub(crate) enum Body {
         duplicate: bool,
         files: Vec<String>,
         seconds: Seconds,
+    },
+    WorkflowResult {
+        job: JobView,
+        duplicate: bool,
+        files: Vec<OutputFileView>,
+        /// As in ComfyUI's history, with `{"artifact": INDEX}` for each of `files`.
+        outputs: Value,
+    },
+    Pools {
+        pools: Vec<PoolView>,
     },
     Status(StatusView),
     Top(TopView),
@@ -185,6 +201,8 @@ pub(crate) enum Body {
     Settings {
         settings_version: u64,
         settings: Vec<SettingView>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        lists: Vec<ListView>,
     },
     SettingsChange {
         settings_version: u64,
@@ -348,6 +366,7 @@ pub(crate) fn names(document: &Document) -> Vec<String> {
     match &document.body {
         Body::Deleted { deleted, .. } => return deleted.clone(),
         Body::Workers { workers } => return workers.iter().map(|it| it.node.to_string()).collect(),
+        Body::Pools { pools } => return pools.iter().map(|it| it.name.clone()).collect(),
         // As for a new API key: the secret cannot be shown later.
         Body::WorkerToken { token, .. } => return vec![token.clone()],
         _ => {}
@@ -356,6 +375,7 @@ pub(crate) fn names(document: &Document) -> Vec<String> {
     let list = LISTS.iter().find_map(|list| document[*list].as_array());
     list.map_or_else(|| vec![&document], |list| list.iter().collect())
         .into_iter()
+        .chain(document["lists"].as_array().into_iter().flatten())
         .filter_map(name)
         .collect()
 }

@@ -1,11 +1,12 @@
 //! JSON output for the queue, the settings and the audit log.
 
 use atelier_client::{
-    Author, JobId, Phase, QueueStats, ServedQueue, Setting, SettingChange, SettingValue,
-    SettingsVersion, TrailRecord,
+    Author, JobId, ListSetting, Phase, PoolInfo, QueueStats, ServedQueue, Setting, SettingChange,
+    SettingValue, SettingsVersion, TrailRecord,
 };
 use serde::Serialize;
 
+use super::pool::PoolView;
 use crate::cli::output::text::{filled, rfc3339};
 
 #[derive(Debug, Serialize)]
@@ -24,6 +25,8 @@ pub(crate) struct QueueView {
     tenants: Vec<TenantView>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     served: Vec<ServedView>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pools: Vec<PoolView>,
 }
 
 #[derive(Debug, Serialize)]
@@ -39,7 +42,7 @@ struct ServedView {
 }
 
 impl QueueView {
-    pub(crate) fn with_served(stats: &QueueStats, served: &[ServedQueue]) -> Self {
+    pub(crate) fn new(stats: &QueueStats, served: &[ServedQueue], pools: &[PoolInfo]) -> Self {
         let view = |queue: &ServedQueue| ServedView {
             model: queue.model.clone(),
             queued: queue.queued,
@@ -50,7 +53,8 @@ impl QueueView {
             slots: queue.slots,
             nodes: queue.nodes.clone(),
         };
-        Self { served: served.iter().map(view).collect(), ..Self::from(stats) }
+        let pools = pools.iter().map(PoolView::from).collect();
+        Self { served: served.iter().map(view).collect(), pools, ..Self::from(stats) }
     }
 }
 
@@ -105,12 +109,21 @@ impl NotPurgedView {
     }
 }
 
-/// A value as JSON has it: a number, true or false.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// A value as JSON has it: a number, true or false, or a list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 enum ValueView {
     Number(u64),
     Flag(bool),
+    List(Vec<String>),
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct ListView {
+    key: String,
+    items: Vec<String>,
+    about: String,
+    version: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -177,6 +190,7 @@ impl From<&QueueStats> for QueueView {
         });
         Self {
             served: Vec::new(),
+            pools: Vec::new(),
             queued: stats.queued,
             delayed: stats.delayed,
             leased: stats.leased,
@@ -203,10 +217,12 @@ impl From<SettingValue> for ValueView {
 }
 
 impl ValueView {
-    fn word(self) -> String {
+    fn word(&self) -> String {
         match self {
             Self::Number(number) => number.to_string(),
             Self::Flag(flag) => flag.to_string(),
+            Self::List(items) if items.is_empty() => "-".to_owned(),
+            Self::List(items) => items.join(","),
         }
     }
 }
@@ -226,7 +242,18 @@ impl From<&Setting> for SettingView {
     }
 }
 
+impl From<&ListSetting> for ListView {
+    fn from(list: &ListSetting) -> Self {
+        let ListSetting { key, items, about, version, .. } = list.clone();
+        Self { key, items, about, version }
+    }
+}
+
 impl SettingDifference {
+    pub(crate) fn of_list(key: &str, before: Vec<String>, after: Vec<String>) -> Self {
+        Self { key: key.to_owned(), before: ValueView::List(before), after: ValueView::List(after) }
+    }
+
     pub(crate) fn new(key: &str, before: SettingValue, after: SettingValue) -> Self {
         Self { key: key.to_owned(), before: before.into(), after: after.into() }
     }

@@ -1,0 +1,96 @@
+//! Settings whose value is a list of names, such as the tenants of a pool.
+
+use atelier_proto::client::v1 as wire;
+
+use crate::budget::Kind;
+use crate::client::{Client, Rpc};
+use crate::convert;
+use crate::error::Error;
+use crate::pools::too_old;
+use crate::types::{Author, SettingChange, Settings};
+
+/// A setting whose value is a list of names.
+///
+/// [`Client::settings_history`] shows each of its items as a flag with the key `KEY=ITEM`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListSetting {
+    /// Its name, such as `pools.tenants.studio`.
+    pub key: String,
+    /// Empty for the default.
+    pub items: Vec<String>,
+    /// What it does.
+    pub about: String,
+    /// The newest version that added one of its items.
+    pub version: Option<u64>,
+}
+
+impl ListSetting {
+    /// Describes a list to set. No items restore its default.
+    pub fn new(key: impl Into<String>, items: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let items = items.into_iter().map(Into::into).collect();
+        Self { key: key.into(), items, about: String::new(), version: None }
+    }
+}
+
+impl Client {
+    /// As [`Client::settings`], with its errors, and with the list settings by key.
+    ///
+    /// They are `comfy.pool` and every list that has items. An older cluster has none.
+    pub async fn settings_and_lists(&self) -> Result<(Settings, Vec<ListSetting>), Error> {
+        let send = |mut rpc: Rpc, request| async move { rpc.get_settings(request).await };
+        with_lists(self.call(Kind::Read, wire::GetSettingsRequest {}, send).await?)
+    }
+
+    /// As [`Client::set_settings`], and replaces the items of `lists` in the same change.
+    ///
+    /// # Errors
+    /// As [`Client::set_settings`]; also [`Error::Conflict`] if there are `lists` and the cluster
+    /// is below [`POOLS_LEVEL`](crate::POOLS_LEVEL).
+    ///
+    /// # Cancel safety
+    /// When dropped the outcome is unknown: read the settings.
+    pub async fn set_settings_and_lists(
+        &self,
+        expected_version: Option<u64>,
+        changes: &[SettingChange],
+        lists: &[ListSetting],
+        author: &Author,
+    ) -> Result<(Settings, Vec<ListSetting>), Error> {
+        // An older node would apply the other changes alone.
+        if !lists.is_empty() && self.settings_and_lists().await?.1.is_empty() {
+            return Err(too_old("list settings"));
+        }
+        let list = |it: &ListSetting| wire::ListSetting {
+            key: it.key.clone(),
+            items: it.items.clone(),
+            ..Default::default()
+        };
+        let request = wire::SetSettingsRequest {
+            expected_version,
+            changes: changes.iter().map(convert::change_to_wire).collect(),
+            author: Some(convert::author_to_wire(author)),
+            lists: lists.iter().map(list).collect(),
+        };
+        let send = |mut rpc: Rpc, request| async move { rpc.set_settings(request).await };
+        let reply = self.call(Kind::Change("change the settings"), request, send).await?;
+        // During an upgrade, the change may have reached another node than the check.
+        if !lists.is_empty() && reply.lists.is_empty() {
+            let cause = too_old("list settings");
+            let message = format!("only the settings that are no lists were changed: {cause}");
+            return Err(Error::Conflict { message, leader: None });
+        }
+        with_lists(reply)
+    }
+}
+
+fn with_lists(mut reply: wire::SettingsReply) -> Result<(Settings, Vec<ListSetting>), Error> {
+    let list = |wire::ListSetting { key, items, about, version }| ListSetting {
+        key,
+        items,
+        about,
+        version: (version > 0).then_some(version),
+    };
+    let lists = std::mem::take(&mut reply.lists).into_iter().map(list).collect();
+    Ok((convert::settings(reply)?, lists))
+}

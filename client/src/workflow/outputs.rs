@@ -1,0 +1,122 @@
+//! What a job says about its workflow, and what the workflow has produced.
+
+use std::collections::BTreeSet;
+
+use atelier_proto::client::v1 as wire;
+use atelier_workflow::{MANIFEST_BYTES_MAX, Manifest};
+
+use super::file_name;
+use crate::client::Client;
+use crate::error::{ArtifactError, Error};
+use crate::job_info::JobInfo;
+use crate::types::Artifact;
+
+/// The workflow of a job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkflowInfo {
+    /// How many nodes it has.
+    pub nodes: u32,
+    /// The start of its longest prompt; may be empty.
+    pub summary: String,
+    /// The stored names of its input files.
+    pub inputs: Vec<String>,
+    /// The digest of its stored request.
+    pub request: String,
+    /// The digest of the description of its outputs, once it has succeeded.
+    pub manifest: Option<String>,
+}
+
+/// What a workflow has produced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkflowOutputs {
+    /// Saved files first, then previews. There may be none.
+    pub files: Vec<WorkflowFile>,
+    /// The values under `text`, as a worker reported them. They may contain control characters.
+    pub texts: Vec<WorkflowText>,
+    /// The `outputs` of ComfyUI's history entry, in which a file is `{"artifact": INDEX}`.
+    pub json: String,
+}
+
+/// A file that a workflow has produced. [`Client::artifact`] downloads it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkflowFile {
+    /// Its name on the server, changed where needed: it has no directory, is valid on Windows, has
+    /// the extension of its content, and differs from the job's other names in more than case.
+    pub name: String,
+    /// The id of the node that wrote it.
+    pub node: String,
+    /// Whether it is a result, and no preview.
+    pub is_saved: bool,
+    /// Its digest, length and media type.
+    pub artifact: Artifact,
+}
+
+/// A text that a node of a workflow has output.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkflowText {
+    /// The id of the node.
+    pub node: String,
+    /// The text.
+    pub text: String,
+}
+
+impl WorkflowInfo {
+    pub(crate) fn new(workflow: wire::Workflow) -> Self {
+        let wire::Workflow { request, inputs, nodes, summary, manifest, .. } = workflow;
+        let manifest = Some(manifest).filter(|digest| !digest.is_empty());
+        Self { nodes, summary, inputs, request, manifest }
+    }
+}
+
+impl Client {
+    /// Lists the files and texts of a workflow that has succeeded.
+    ///
+    /// # Errors
+    /// [`ArtifactError::Call`] with [`Error::Invalid`] for any other job; otherwise as
+    /// [`Client::artifact`].
+    ///
+    /// # Cancel safety
+    /// Changes nothing.
+    pub async fn workflow_outputs(&self, job: &JobInfo) -> Result<WorkflowOutputs, ArtifactError> {
+        let Some(digest) = job.workflow().and_then(|workflow| workflow.manifest) else {
+            let message = format!("job {} is not a workflow that has succeeded", job.id());
+            return Err(Error::Invalid { message }.into());
+        };
+        let bytes = self.artifact_within(digest, MANIFEST_BYTES_MAX as u64).await?;
+        let manifest = Manifest::parse(&bytes).map_err(|error| Error::Malformed {
+            what: format!("expected the manifest of a workflow: {error}"),
+        })?;
+        Ok(outputs(&manifest, &job.artifacts))
+    }
+}
+
+fn outputs(manifest: &Manifest, artifacts: &[Artifact]) -> WorkflowOutputs {
+    let (mut files, mut taken) = (Vec::new(), BTreeSet::new());
+    for (index, artifact) in artifacts.iter().enumerate() {
+        let reported = manifest.files.get(index);
+        let name = reported.map_or("", |file| file.filename.as_str());
+        let (mut stem, extension) = file_name::parts(name, &artifact.media_type);
+        while !taken.insert(format!("{stem}.{extension}").to_lowercase()) {
+            stem = format!("{stem}-{index}");
+        }
+        files.push(WorkflowFile {
+            name: format!("{stem}.{extension}"),
+            node: reported.map(|file| file.node.clone()).unwrap_or_default(),
+            is_saved: reported.is_none_or(|file| file.is_saved()),
+            artifact: artifact.clone(),
+        });
+    }
+    let mut texts = Vec::new();
+    for (node, output) in &manifest.outputs.0 {
+        let text = &output["text"];
+        let values = text.as_array().map_or(std::slice::from_ref(text), Vec::as_slice);
+        let strings = values.iter().filter_map(|value| value.as_str());
+        texts.extend(strings.map(|text| WorkflowText { node: node.clone(), text: text.into() }));
+    }
+    let json = serde_json::to_string(&manifest.outputs).expect("its keys are strings");
+    WorkflowOutputs { files, texts, json }
+}
