@@ -25,6 +25,7 @@ pub(crate) mod submit;
 pub(crate) mod wait;
 pub(crate) mod watch;
 
+pub(crate) use delete::DELETE_JOBS_MAX;
 pub use delete::DeletedJobs;
 pub use extra_args::loras_from_json;
 pub use filter::JobFilter;

@@ -3,6 +3,7 @@
 //! A catalog defines a message's code, arguments and English text in one place. Clients get the text,
 //! and over HTTP and in diagnostics also the code, which the web UI translates.
 
+pub(crate) mod comfy;
 pub(crate) mod errors;
 mod excerpt;
 pub(crate) mod image_parameters;

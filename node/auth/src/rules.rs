@@ -40,7 +40,12 @@ impl Rule {
     /// Finds the rule for a method and a route as the router writes it. HEAD counts as GET.
     pub fn of_http(method: &str, route: &str) -> Option<Rule> {
         let method = if method == "HEAD" { "GET" } else { method };
-        INDEX.get(&(method, route)).copied()
+        let of_comfy = || {
+            let route = route.strip_prefix("/pools/{pool}").unwrap_or(route);
+            let rule = INDEX.get(&(method, route.strip_prefix("/api").unwrap_or(route)));
+            rule.filter(|rule| COMFY.iter().any(|(route, _)| *route == rule.route))
+        };
+        INDEX.get(&(method, route)).or_else(of_comfy).copied()
     }
 
     /// Finds the rule for a path `/package.Service/Method`.
@@ -74,7 +79,7 @@ static INDEX: LazyLock<BTreeMap<(&str, &str), Rule>> = LazyLock::new(|| {
     let entry = |&(route, permission): &(&'static str, Permission)| {
         (route.split_once(' ').unwrap_or(("", route)), Rule { route, permission })
     };
-    HTTP.iter().chain(RPCS).map(entry).collect()
+    HTTP.iter().chain(COMFY).chain(RPCS).map(entry).collect()
 });
 
 const HTTP: &[(&str, Permission)] = &[
@@ -203,6 +208,26 @@ const HTTP: &[(&str, Permission)] = &[
     ("POST /api/v1/keys", Admin),
     ("GET /api/v1/keys", Admin),
     ("DELETE /api/v1/keys/{name}", Admin),
+];
+
+/// ComfyUI's routes. Each row also holds under `/api`, `/pools/{pool}` and `/pools/{pool}/api`.
+const COMFY: &[(&str, Permission)] = &[
+    ("GET /prompt", Generate),
+    ("POST /prompt", Generate),
+    ("GET /queue", Generate),
+    ("POST /queue", Generate),
+    ("GET /history", Generate),
+    ("GET /history/{prompt_id}", Generate),
+    ("POST /history", Generate),
+    ("POST /interrupt", Generate),
+    ("GET /view", Generate),
+    ("POST /upload/image", Generate),
+    ("GET /object_info", Generate),
+    ("GET /object_info/{node_class}", Generate),
+    ("GET /models", Generate),
+    ("GET /models/{folder}", Generate),
+    ("GET /system_stats", Generate),
+    ("GET /ws", Generate),
 ];
 
 const RPCS: &[(&str, Permission)] = &[
@@ -344,6 +369,14 @@ mod tests {
 
     #[test]
     fn no_route_has_two_rows() {
-        assert_eq!(INDEX.len(), HTTP.len() + RPCS.len());
+        assert_eq!(INDEX.len(), HTTP.len() + COMFY.len() + RPCS.len());
+    }
+
+    #[test]
+    fn only_the_rows_of_comfyui_hold_under_its_prefixes() {
+        for prefix in ["/api", "/pools/{pool}", "/pools/{pool}/api"] {
+            let of = |route| Rule::of_http("GET", &format!("{prefix}{route}")).map(|it| it.route);
+            assert_eq!((of("/queue"), of("/health")), (Some("GET /queue"), None));
+        }
     }
 }

@@ -1,20 +1,23 @@
-//! Other products' APIs: OpenAI's, stable-diffusion-webui's and KServe's.
+//! Other products' APIs: OpenAI's, stable-diffusion-webui's, KServe's and ComfyUI's.
 //!
 //! ```text
 //!   openai · sdapi · kserve ──► GenerateRequest ──► Gateway
 //!   served ──► Gateway                              relays chat, embeddings and speech
+//!   comfy ──► Gateway                               runs workflows on pools
 //! ```
 //!
 //! Each maps its fields to the gateway's request, and reports those that it has no use for.
 
 #![forbid(unsafe_code)]
 
+mod comfy;
 mod kserve;
 mod multipart;
 mod openai;
 mod sdapi;
 mod served;
 
+pub use comfy::unsupported_comfy_route;
 pub use kserve::grpc::Inference;
 
 use atelier_http_core::{
@@ -23,9 +26,9 @@ use atelier_http_core::{
 };
 use axum::Router;
 
-/// Returns the routes of all three APIs.
+/// Returns the routes of all these APIs.
 pub fn router() -> Router<HttpState> {
-    routes::router(declared())
+    routes::router(declared()).merge(comfy::prefixed())
 }
 
 /// Describes the routes of [`router`].
@@ -39,6 +42,7 @@ fn declared() -> Vec<routes::Route> {
         routes::tagged("openai", openai::routes()),
         routes::tagged("openai", served::routes()),
         routes::tagged("kserve", kserve::routes()),
+        routes::tagged("comfyui", comfy::routes()),
     ];
     groups.into_iter().flatten().collect()
 }

@@ -25,6 +25,8 @@ pub(super) struct Parts {
     pub(super) fields: Fields,
     /// By their names, in order; lists have the name of their first part.
     pub(super) pictures: Vec<(String, Bytes)>,
+    /// The file name of the part `image`; empty if it has none.
+    pub(super) image_file_name: String,
     /// A name for what came. The same for a repeat, whose body is cut into parts by other words.
     pub(super) name: String,
 }
@@ -73,7 +75,7 @@ async fn parts(body: Bytes, boundary: String) -> Result<Parts, Problem> {
     let (mut texts, mut pictures, mut heard) = (Map::new(), Vec::new(), blake3::Hasher::new());
     let broken =
         |error: multer::Error| fault("", format!("body: invalid multipart/form-data: {error}"));
-    let mut count = 0;
+    let (mut count, mut image_file_name) = (0, String::new());
     while let Some(part) = multipart.next_field().await.map_err(broken)? {
         count += 1;
         if count > PARTS_MAX {
@@ -81,6 +83,9 @@ async fn parts(body: Bytes, boundary: String) -> Result<Parts, Problem> {
             return Err(fault("", text));
         }
         let name = part.name().unwrap_or_default().trim_end_matches("[]").to_owned();
+        if name == "image" {
+            part.file_name().unwrap_or_default().clone_into(&mut image_file_name);
+        }
         let bytes = part.bytes().await.map_err(broken)?;
         for piece in [name.as_bytes(), &bytes] {
             heard.update(&(piece.len() as u64).to_be_bytes());
@@ -99,7 +104,7 @@ async fn parts(body: Bytes, boundary: String) -> Result<Parts, Problem> {
         texts.insert(name, value);
     }
     let name = digits(heard.finalize().as_bytes());
-    Ok(Parts { fields: Fields::of(texts), pictures, name })
+    Ok(Parts { fields: Fields::of(texts), pictures, image_file_name, name })
 }
 
 fn fault(field: &str, message: String) -> Problem {

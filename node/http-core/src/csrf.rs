@@ -14,7 +14,8 @@ const FETCH_SITE: &str = "sec-fetch-site";
 /// Endings of names for private networks: no site can have one of these (RFC 6761, 6762 and 8375, and ICANN's).
 const PRIVATE: [&str; 4] = [".localhost", ".local", ".home.arpa", ".internal"];
 
-/// Returns whether a page of an origin that is not allowed is trying to change something.
+/// Returns whether a page of an origin that is not allowed is trying to change something, or to
+/// open a WebSocket, to which browsers do not apply CORS.
 pub fn is_of_another(request: &Request) -> bool {
     let headers = request.headers();
     let text = |name| crate::headers::text(headers, name);
@@ -28,7 +29,8 @@ pub fn is_of_another(request: &Request) -> bool {
         (None, None) => false,
     };
     let is_allowed = request.extensions().get::<cors::Allowed>().is_some();
-    !request.method().is_safe() && is_elsewhere && !is_allowed
+    let is_socket = text("upgrade").is_some_and(|it| it.eq_ignore_ascii_case("websocket"));
+    (is_socket || !request.method().is_safe()) && is_elsewhere && !is_allowed
 }
 
 /// Returns the error for an origin that is not allowed.

@@ -144,6 +144,7 @@ impl Problem {
             "openai" => self.openai(),
             "kserve" => self.kserve(),
             "sdapi" => self.sdapi(),
+            "comfy" => self.comfy(),
             _ => self.own(),
         }
     }
@@ -210,6 +211,22 @@ impl Problem {
             return self.answer(&body);
         }
         self.answer(&json!({ "detail": self.message }))
+    }
+
+    /// As ComfyUI refuses a prompt, with its word for the error if it has one.
+    pub fn comfy(&self) -> Response {
+        let kind = match self.details.coded().first().map_or("", |it| &it.code) {
+            "workflow_class_unknown" => "missing_node_type",
+            "prompt_id_invalid" | "prompt_id_taken" | "prompt_id_deleted" => "invalid_prompt_id",
+            "workflow_invalid" | "workflow_in_editor_format" | "workflow_class_unsupported" => {
+                "invalid_prompt"
+            }
+            "workflow_empty" => "no_prompt",
+            _ => self.code,
+        };
+        let error =
+            json!({ "type": kind, "message": self.message, "details": "", "extra_info": {} });
+        self.answer(&json!({ "error": error, "node_errors": {} }))
     }
 
     /// As the Open Inference Protocol has it.
@@ -316,6 +333,7 @@ pub fn dialect_at(path: &str) -> &'static str {
         "v1" => "openai",
         "v2" => "kserve",
         "sdapi" | "internal" | "controlnet" => "sdapi",
+        _ if crate::comfy_path::route_of(path).is_some() => "comfy",
         _ => "own",
     }
 }
@@ -328,6 +346,11 @@ pub fn schema_at(path: &str) -> Schema {
             let texts = record([("message", string()), ("code", string())]);
             let error = texts.and(record([("type", kind), ("param", string().nullable())]));
             record([("error", error)]).named("OpenAiError")
+        }
+        "comfy" => {
+            let texts = record(["type", "message", "details"].map(|name| (name, string())));
+            let error = texts.and(record([("extra_info", map(string()))]));
+            record([("error", error), ("node_errors", map(string()))]).named("ComfyError")
         }
         "kserve" => record([("error", string())]).named("InferenceError"),
         "sdapi" => {

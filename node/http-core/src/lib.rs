@@ -10,7 +10,9 @@
 // Its items are public only for the two crates above it; `atelier-http` exports the stable ones.
 #![allow(missing_docs)]
 
+pub mod artifact;
 pub mod body;
+pub mod comfy_path;
 pub mod cors;
 pub mod csrf;
 pub mod error;

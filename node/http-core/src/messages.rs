@@ -42,6 +42,22 @@ atelier_api::message_catalog! {
     pub response_too_large(max) =
         "the response is longer than {max} bytes; split the input, or lower max_tokens";
 
+    // ComfyUI's routes.
+    pub comfy_route_unsupported(path) =
+        "{path} is not served: Atelier has ComfyUI's API for running workflows, without the editor \
+         and the routes of custom nodes. Open the editor on a ComfyUI server; Atelier's own API is \
+         under /api/v1";
+    pub comfy_free_unsupported() =
+        "/free is not supported, because the servers of a pool are shared; send it to a server";
+    pub comfy_mask_unsupported() =
+        "/upload/mask is not supported; put the mask into the image's alpha channel, and send that \
+         to /upload/image";
+    pub comfy_folder_not_found(folder) =
+        "no server of the pool has the folder \"{folder}\"; GET /models lists the folders";
+    pub websocket_required(reason) =
+        "this route opens a WebSocket ({reason}); a proxy must pass on the headers Upgrade and \
+         Connection";
+
     // The request's form.
     pub header_not_utf8(name) =
         "the header {name} is not valid UTF-8; encode it as UTF-8, not as Latin-1 or GBK";

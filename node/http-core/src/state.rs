@@ -36,6 +36,8 @@ pub struct HttpState {
     open: Arc<Shares>,
     /// Requests for served models have their own limit, so that neither kind displaces the other.
     open_served: Arc<Shares>,
+    /// WebSockets have one too, because they stay open while their clients send requests.
+    open_sockets: Arc<Shares>,
     /// For bodies and messages that are not small.
     pub bodies: Intake,
     /// Clients by whose pace a call stays open.
@@ -60,7 +62,8 @@ pub struct Open {
 impl HttpState {
     /// Creates the state that all handlers share.
     pub fn new(gateway: Arc<Gateway>, probes: Probes) -> HttpState {
-        let [open, open_served] = [(); 2].map(|()| Arc::new(Shares::new(CALLS_MAX, CALLS_OF_ONE)));
+        let [open, open_served, open_sockets] =
+            [(); 3].map(|()| Arc::new(Shares::new(CALLS_MAX, CALLS_OF_ONE)));
         let bodies = Intake::new(Senders::Clients, gateway.clock().clone());
         let slow = Pace::new(request::BYTES_A_SECOND);
         let confirmed = probes::entrance::Confirmed::default();
@@ -71,6 +74,7 @@ impl HttpState {
             confirmed,
             open,
             open_served,
+            open_sockets,
             bodies,
             slow,
             linked_until,
@@ -88,7 +92,7 @@ impl HttpState {
 
     /// Calls whose answers have not been read yet.
     pub fn open_calls(&self) -> usize {
-        2 * CALLS_MAX - self.open.left() - self.open_served.left()
+        3 * CALLS_MAX - self.open.left() - self.open_served.left() - self.open_sockets.left()
     }
 
     /// Whether a client may be about to fetch a picture from an address that it was just given.
@@ -124,6 +128,14 @@ impl HttpState {
         leave: CancellationToken,
     ) -> Result<Open, Problem> {
         HttpState { open: self.open_served.clone(), ..self.clone() }.enter(caller, leave).await
+    }
+
+    /// As [`HttpState::enter`], for a WebSocket.
+    ///
+    /// # Errors
+    /// As [`HttpState::enter`].
+    pub fn enter_socket(&self, caller: String, leave: CancellationToken) -> Result<Open, Problem> {
+        HttpState { open: self.open_sockets.clone(), ..self.clone() }.enter_now(caller, leave)
     }
 
     pub fn enter_now(&self, caller: String, leave: CancellationToken) -> Result<Open, Problem> {
@@ -214,6 +226,11 @@ impl HttpState {
 }
 
 impl Open {
+    /// Returns the token that closes the request's connection.
+    pub fn connection(&self) -> CancellationToken {
+        self.leave.clone()
+    }
+
     pub fn room(&self) -> MutexGuard<'_, Option<Share>> {
         self.room.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -14,18 +14,18 @@ use atelier_ports::tasks;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
+use axum::http::StatusCode;
 use axum::response::Response;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use socket2::{SockRef, TcpKeepalive};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -40,7 +40,7 @@ use tower::ServiceExt;
 /// asked nothing for longest is closed, so that a probe is always let in.
 const CONNECTIONS_MAX: usize = 4_096;
 /// Were calls able to fill it, nobody would be there to give way.
-const _: () = assert!(CONNECTIONS_MAX >= 3 * CALLS_MAX);
+const _: () = assert!(CONNECTIONS_MAX > 3 * CALLS_MAX);
 /// For the head of a call to arrive, counted from the connection or the call before; then the connection is closed, and
 /// who had begun one is told so.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -248,19 +248,20 @@ impl Connection {
         }
     }
 
-    async fn converse<S: AsyncRead + AsyncWrite + Send + Unpin>(self, stream: S) {
+    async fn converse<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(self, stream: S) {
         let Connection { router, address, seat, tls, stop, bounds } = self;
         let leave = seat.leave.clone();
-        let answer = Answer { router, address, secure: tls.is_some() };
+        let unused = UnusedUpgrade::default();
+        let answer = Answer { router, address, secure: tls.is_some(), unused: unused.clone() };
         let service = service_fn(move |request| answer.to(&seat, request));
         let mut server = Builder::new();
         server.timer(TokioTimer::new()).header_read_timeout(bounds.silence);
         server.max_buf_size(BUFFER_BYTES_MAX);
-        let mut http = server.serve_connection(TokioIo::new(stream), service);
+        let mut http = server.serve_connection(TokioIo::new(stream), service).with_upgrades();
         let mut leaving = false;
         let ended = loop {
             tokio::select! {
-                ended = poll_fn(|context| http.poll_without_shutdown(context)) => break ended,
+                ended = &mut http => break ended,
                 () = leave.cancelled() => return,
                 () = stop.cancelled(), if !leaving => {
                     leaving = true;
@@ -268,7 +269,7 @@ impl Connection {
                 }
             }
         };
-        let parts = http.into_parts();
+        let Some(parts) = http.into_parts() else { return upgraded(unused, leave, stop).await };
         // Its seat went with the service: what follows is short, and nobody's call.
         drop(parts.service);
         let begun = !parts.read_buf.is_empty();
@@ -286,11 +287,39 @@ impl Connection {
     }
 }
 
+/// The upgrade that a request has offered, unless its response has accepted it.
+#[derive(Clone, Default)]
+struct UnusedUpgrade(Arc<Mutex<Option<OnUpgrade>>>);
+
+impl UnusedUpgrade {
+    fn replace(&self, upgrade: Option<OnUpgrade>) -> Option<OnUpgrade> {
+        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), upgrade)
+    }
+}
+
+/// Keeps a connection counted while a WebSocket's task has it. Each ends the other through `leave`.
+async fn upgraded(unused: UnusedUpgrade, leave: CancellationToken, stop: CancellationToken) {
+    // hyper also hands over a connection that ends after an offer, such as Java's of HTTP/2.
+    if let Some(upgrade) = unused.replace(None) {
+        if let Ok(socket) = upgrade.await {
+            farewell(TokioIo::new(socket), false).await;
+        }
+        return;
+    }
+    let _closes = leave.clone().drop_guard();
+    let stopped = async {
+        stop.cancelled().await;
+        tokio::time::sleep(FAREWELL_MAX).await;
+    };
+    leave.run_until_cancelled(stopped).await;
+}
+
 /// Who answers, and what it is told of the connection.
 struct Answer {
     router: Router,
     address: SocketAddr,
     secure: bool,
+    unused: UnusedUpgrade,
 }
 
 impl Answer {
@@ -306,8 +335,18 @@ impl Answer {
         if self.secure {
             request.extensions_mut().insert(crate::forwarded::OverTls);
         }
+        let unused = self.unused.clone();
+        if let Some(offer) = request.extensions().get::<OnUpgrade>() {
+            unused.replace(Some(offer.clone()));
+        }
         let answered = self.router.clone().oneshot(request);
-        async move { Ok(answered.await?.map(|body| Held::body(body, call))) }.boxed()
+        Box::pin(async move {
+            let response = answered.await?;
+            if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                unused.replace(None);
+            }
+            Ok(response.map(|body| Held::body(body, call)))
+        })
     }
 }
 
@@ -332,7 +371,6 @@ async fn farewell(mut socket: impl AsyncRead + AsyncWrite + Unpin, was_slow: boo
 mod tests {
     use super::*;
     use axum::Extension;
-    use axum::http::StatusCode;
     use axum::routing::{get, post};
     use tokio::net::TcpSocket;
 
@@ -416,11 +454,13 @@ mod tests {
     #[tokio::test]
     async fn a_refusal_is_heard_by_a_client_that_still_sends() {
         let served = served(Bounds::default()).await;
-        let head =
-            format!("POST /refused HTTP/1.1\r\nHost: a\r\nContent-Length: {LONG_BYTES}\r\n\r\n");
-        let mut socket = served.says(&head).await;
-        socket.write_all(&vec![7; LONG_BYTES]).await.expect("all of it is taken");
-        assert!(heard(socket).await.starts_with("HTTP/1.1 403 "));
+        for offer in ["", "Connection: Upgrade\r\nUpgrade: h2c\r\n"] {
+            let head = format!("POST /refused HTTP/1.1\r\nHost: a\r\n{offer}");
+            let head = format!("{head}Content-Length: {LONG_BYTES}\r\n\r\n");
+            let mut socket = served.says(&head).await;
+            socket.write_all(&vec![7; LONG_BYTES]).await.expect("all of it is taken");
+            assert!(heard(socket).await.starts_with("HTTP/1.1 403 "));
+        }
     }
 
     #[tokio::test]

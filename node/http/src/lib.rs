@@ -13,7 +13,6 @@
 
 mod access;
 mod admin;
-mod artifact;
 mod backups;
 mod connections;
 mod inventory;
@@ -43,8 +42,9 @@ use atelier_api::limits::fair_semaphore::CALLER;
 use atelier_api::traced::traced;
 use atelier_http_core::large_request::isolated;
 use atelier_http_core::{
-    CALLS_MAX, Open, cors, csrf, error, fields, format, forwarded, generate, headers, job, links,
-    messages, ok, probes, query, reply, request, request_budget, routes, schema, source,
+    CALLS_MAX, Open, artifact, cors, csrf, error, fields, format, forwarded, generate, headers,
+    job, links, messages, ok, probes, query, reply, request, request_budget, routes, schema,
+    source,
 };
 use atelier_metrics::metrics::Answer;
 use atelier_ports::relay::RELAY_ENDPOINTS;
@@ -156,6 +156,7 @@ async fn bounded(State(http): State<HttpState>, mut request: Request, next: Next
     let asks = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
     let is_look = asks && LOOKS.contains(&api);
     let is_served = RELAY_ENDPOINTS.iter().any(|(served, _)| *served == api);
+    let is_socket = atelier_http_core::comfy_path::route_of(api) == Some("/ws");
     let leave = request.extensions().get::<Leave>().map(|leave| leave.0.clone());
     let leave = leave.unwrap_or_default();
     let address = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
@@ -165,6 +166,7 @@ async fn bounded(State(http): State<HttpState>, mut request: Request, next: Next
     let entered = match is_look {
         true => http.enter_now(caller, leave),
         false if is_served => http.enter_served(caller, leave).await,
+        false if is_socket => http.enter_socket(caller, leave),
         false => http.enter(caller, leave).await,
     };
     match (entered, unfit(&mut request).await) {
@@ -204,8 +206,8 @@ fn method_name(method: &Method) -> &'static str {
 }
 
 async fn unknown_path(uri: Uri) -> Response {
-    let text = messages::path_not_found(uri.path());
-    Problem::not_found(text).at(uri.path())
+    let unknown = || Problem::not_found(messages::path_not_found(uri.path()));
+    atelier_http_compat::unsupported_comfy_route(uri.path()).unwrap_or_else(unknown).at(uri.path())
 }
 
 async fn wrong_method(request: Request) -> Response {

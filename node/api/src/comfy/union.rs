@@ -1,7 +1,7 @@
 //! Unites the catalogs of ComfyUI servers: their classes, the choices of inputs, and their models.
 //!
-//! The first catalog that has a class defines it, and later ones only add choices. Objects keep their
-//! order, because clients match the editor's widget values to inputs by position.
+//! The first catalog that has a class defines it, and later ones only add choices. Objects keep
+//! their order, because clients match the editor's widget values to inputs by position.
 
 use atelier_engine::pool::CATALOG_BYTES_MAX;
 use atelier_workflow::WorkflowError;

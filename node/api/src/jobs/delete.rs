@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use tonic::{Code, Status};
 
 /// Jobs in one request; more are refused.
-const DELETE_JOBS_MAX: usize = 1_000;
+pub(crate) const DELETE_JOBS_MAX: usize = 1_000;
 
 /// What became of each job in a request to delete them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -117,7 +117,7 @@ impl Gateway {
         Ok(stored)
     }
 
-    async fn proof_of(&self, tenant: &str, content: Bytes) -> Result<u64, Status> {
+    pub(crate) async fn proof_of(&self, tenant: &str, content: Bytes) -> Result<u64, Status> {
         let mut hasher = Box::new(blake3::Hasher::new_derive_key(PROOF_CONTEXT));
         hasher.update(&(tenant.len() as u64).to_le_bytes()).update(tenant.as_bytes());
         self.beside(move || {

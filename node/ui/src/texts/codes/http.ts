@@ -84,6 +84,23 @@ export const http: Record<string, string> = {
   job_failed: "任务 {job} 失败（{reason}）",
   image_index_not_found:
     "任务 {job} 的状态是 {phase}，有 {count} 张图片，没有序号为 {index} 的图片",
+  comfy_route_unsupported:
+    "不提供 {path}：Atelier 只提供 ComfyUI 运行工作流的 API，不含编辑器和自定义节点的路由。请在 ComfyUI 服务器上打开编辑器；Atelier 自己的 API 在 /api/v1 下",
+  comfy_free_unsupported: "不支持 /free，因为池中的服务器是共享的；请直接发送给服务器",
+  comfy_mask_unsupported: "不支持 /upload/mask；请把蒙版放入图片的透明通道，再发送到 /upload/image",
+  comfy_folder_not_found: "池中没有服务器有文件夹“{folder}”；GET /models 会列出各文件夹",
+  websocket_required:
+    "此路由用于打开 WebSocket（{reason}）；代理必须转发 Upgrade 和 Connection 请求头",
+  comfy_file_not_found:
+    "没有名为“{name}”的文件；请使用 /history 或 /upload/image 返回的名称。文件会随任务一起删除",
+  prompt_id_invalid: "prompt_id 应为 1 到 {max} 字节；请发送 UUID，或省略它",
+  prompt_id_taken: "prompt_id {id} 已用于其他工作流、client_id 或池；请发送新的 ID，或省略它",
+  prompt_id_deleted: "请求 {id} 此前已被接受，现已删除；请发送新的 prompt_id，或省略它",
+  prompt_of_other_client:
+    "该请求是用其他密钥、从其他地址或通过其他 API 提交的；未做任何更改。请用任务 ID {job} 运行 `atelier job`",
+  prompt_job_deleted: "任务 {job} 在结果被读取之前已删除；请重新提交工作流",
+  socket_follows_too_many:
+    "此节点最多为客户端跟踪 {limit} 个任务，无法再为此客户端跟踪更多；请改为轮询 /history，或使用其他节点",
   init_image_missing: "缺少输入图片",
   served_model_overloaded: "“{model}”的服务器已过载：{detail}；请稍后重试",
   served_reference_down:

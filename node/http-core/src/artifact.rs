@@ -8,11 +8,11 @@ use axum::response::Response;
 use bytes::Bytes;
 
 /// What is served, and what it is called.
-pub(super) struct Entity {
-    pub(super) bytes: Bytes,
-    pub(super) media_type: String,
+pub struct Entity {
+    pub bytes: Bytes,
+    pub media_type: String,
     /// Strong: the same tag means the same bytes, on every peer.
-    pub(super) tag: String,
+    pub tag: String,
 }
 
 /// What a `Range` header asks for, of so many bytes.
@@ -25,7 +25,7 @@ enum Asked {
 }
 
 /// Returns 304 if the client has the entity with this tag, which then need not be produced.
-pub(crate) fn not_modified(tag: &str, media_type: &str, headers: &HeaderMap) -> Option<Response> {
+pub fn not_modified(tag: &str, media_type: &str, headers: &HeaderMap) -> Option<Response> {
     let (tag, known) = (format!("\"{tag}\""), headers.get(header::IF_NONE_MATCH)?.to_str().ok()?);
     let mut known = known.split(',').map(str::trim);
     let has = known.any(|one| one == "*" || one.trim_start_matches("W/") == tag);
@@ -33,7 +33,7 @@ pub(crate) fn not_modified(tag: &str, media_type: &str, headers: &HeaderMap) -> 
 }
 
 /// Answers with all of it, a part, or that the client has it.
-pub(crate) fn serve(entity: Entity, headers: &HeaderMap) -> Response {
+pub fn serve(entity: Entity, headers: &HeaderMap) -> Response {
     let Entity { bytes, media_type, tag } = entity;
     if let Some(response) = not_modified(&tag, &media_type, headers) {
         return response;

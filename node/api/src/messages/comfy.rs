@@ -1,0 +1,24 @@
+//! The errors of ComfyUI's API.
+
+crate::message_catalog! {
+    // ComfyUI's prompts.
+    pub(crate) prompt_id_invalid(max) =
+        "prompt_id: expected 1 to {max} bytes; send a UUID, or leave it out";
+    pub(crate) prompt_id_taken(id) =
+        "the prompt_id {id} was used with another workflow, client_id or pool; send a new id, or \
+         leave it out";
+    pub(crate) prompt_id_deleted(id) =
+        "the prompt {id} was accepted earlier and has been deleted; send a new prompt_id, or leave \
+         it out";
+    pub(crate) prompt_of_other_client(job) =
+        "the prompt was submitted with another key, from another address or through another API; \
+         nothing was changed. Use `atelier job` with the job id {job}";
+    pub(crate) prompt_job_deleted(job) =
+        "job {job} was deleted before its result was read; submit the workflow again";
+    pub(crate) comfy_file_not_found(name) =
+        "no file is called \"{name}\"; use a name from /history or /upload/image. Files are \
+         deleted with their job";
+    pub(crate) socket_follows_too_many(limit) =
+        "this node, which follows at most {limit} jobs for its clients, can follow no more for \
+         this one; poll /history instead, or use another node";
+}

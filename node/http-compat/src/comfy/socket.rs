@@ -1,0 +1,216 @@
+//! `/ws`: sends the events of a client's prompts over a WebSocket.
+//!
+//! There is no queue of messages: the next event is produced when the last one has been written.
+
+use super::{Answer, Place, invalid, render};
+use crate::error::Problem;
+use crate::query::Query;
+use crate::request::HttpRequest;
+use crate::routes::{Route, get};
+use crate::schema::string;
+use crate::{HttpState, messages};
+use atelier_api::comfy::{Ended, Outcome, PromptEvent, PromptEvents};
+use atelier_http_core::Open;
+use atelier_state::JobId;
+use atelier_workflow::CLIENT_ID_BYTES_MAX;
+use atelier_workflow::json::raw;
+use atelier_workflow::media::media_type;
+use axum::Extension;
+use axum::extract::State;
+use axum::extract::ws::rejection::WebSocketUpgradeRejection;
+use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
+use axum::http::StatusCode;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tonic::{Code, Status};
+
+/// Well below the 20 s of silence after which the generated nginx configuration gives up.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// For a client to take a message; then its connection is closed.
+const SEND_MAX: Duration = Duration::from_secs(60);
+/// For the closing handshake.
+const CLOSE_MAX: Duration = Duration::from_secs(1);
+/// Bytes of a client's message, which is ignored. A longer one closes the socket.
+const INCOMING_BYTES_MAX: usize = 64 * 1024;
+/// Bytes that wait to be written: the largest output of a node, and replies to pings.
+const OUTGOING_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Ends that wait for an acknowledgement; further ones are not noted.
+const UNACKNOWLEDGED_MAX: usize = 1_024;
+/// Bytes of the reason in a close frame. Source: RFC 6455, section 5.5.
+const REASON_BYTES_MAX: usize = 123;
+
+pub(super) fn routes() -> Vec<Route> {
+    let client_id = string().with("maxLength", CLIENT_ID_BYTES_MAX);
+    vec![
+        get("/ws", open)
+            .named("comfyEvents", "Opens a WebSocket with the events of a client's prompts")
+            .query("clientId", client_id.about("The client_id of its prompts; random by default"))
+            .response("101", "The connection is now a WebSocket", None),
+    ]
+}
+
+async fn open(
+    State(http): State<HttpState>,
+    Extension(open): Extension<Open>,
+    place: Place,
+    query: Query,
+    call: HttpRequest,
+    upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
+) -> Answer {
+    let upgrade = upgrade.map_err(|rejection| {
+        let text = messages::websocket_required(rejection.body_text());
+        Problem::new(StatusCode::BAD_REQUEST, "invalid_argument", text)
+    })?;
+    let client_id = match query.get("clientId").unwrap_or_default() {
+        "" => format!("{:032x}", http.gateway.new_job_id().0),
+        id if id.len() <= CLIENT_ID_BYTES_MAX => id.to_owned(),
+        _ => {
+            return Err(invalid("clientId", &format!("at most {CLIENT_ID_BYTES_MAX} bytes")).into());
+        }
+    };
+    let events = http.gateway.follow_prompts(&call.context(), &place.pool, &client_id).await?;
+    let upgrade = upgrade
+        .read_buffer_size(4 * 1024)
+        .write_buffer_size(0)
+        .max_write_buffer_size(OUTGOING_BYTES_MAX)
+        .max_frame_size(INCOMING_BYTES_MAX)
+        .max_message_size(INCOMING_BYTES_MAX);
+    // The connection counts against the server's limit until either side cancels this.
+    let connection = open.connection();
+    let closes = connection.clone().drop_guard();
+    Ok(upgrade.on_upgrade(move |socket| async move {
+        let _held = (open, closes);
+        let session = Session { http, socket, sid: Some(client_id), unacknowledged: Vec::new() };
+        connection.run_until_cancelled(session.run(events)).await;
+    }))
+}
+
+struct Session {
+    http: HttpState,
+    socket: WebSocket,
+    /// The client's id, until the first `status` has named it.
+    sid: Option<String>,
+    unacknowledged: Vec<JobId>,
+}
+
+impl Session {
+    /// Returns `None` if the connection has failed.
+    async fn run(mut self, mut events: PromptEvents) -> Option<()> {
+        let clock = self.http.gateway.clock().clone();
+        let mut ping = clock.sleep(PING_INTERVAL);
+        loop {
+            tokio::select! {
+                event = events.next() => match event? {
+                    Ok(event) => self.send_event(event).await?,
+                    Err(status) => return self.close(&status).await,
+                },
+                // After a close frame, the next read sends the reply and ends the stream.
+                message = self.socket.recv() => {
+                    if let Message::Pong(_) | Message::Close(_) = message?.ok()? {
+                        self.http.gateway.note_ends_delivered(self.unacknowledged.drain(..));
+                    }
+                }
+                () = &mut ping => {
+                    ping = clock.sleep(PING_INTERVAL);
+                    self.send(Message::Ping(Bytes::new())).await?;
+                }
+            }
+        }
+    }
+
+    async fn send_event(&mut self, event: PromptEvent) -> Option<()> {
+        match event {
+            PromptEvent::Remaining(count) => {
+                let mut data = json!({ "status": render::remaining(count) });
+                if let Some(sid) = self.sid.take() {
+                    data["sid"] = sid.into();
+                }
+                self.send_json(("status", data)).await
+            }
+            PromptEvent::Started(id) => {
+                let [start, cached] = render::start(&id, self.http.gateway.clock().wall_ms());
+                self.send_json(start).await?;
+                self.send_json(cached).await
+            }
+            PromptEvent::Node(id, node) => {
+                let data = json!({ "node": node, "display_node": node, "prompt_id": id });
+                self.send_json(("executing", data)).await
+            }
+            PromptEvent::Progress(id, node, value, max) => {
+                let data = json!({ "value": value, "max": max, "prompt_id": id, "node": node });
+                self.send_json(("progress", data)).await
+            }
+            PromptEvent::Preview(image) => match preview(&image) {
+                Some(message) => self.send(message).await,
+                None => Some(()),
+            },
+            PromptEvent::Ended(ended) => self.send_end(&ended).await,
+            _ => Some(()),
+        }
+    }
+
+    async fn send_end(&mut self, ended: &Ended) -> Option<()> {
+        // The client now reads the history and the files, so a node that shuts down stays for that.
+        self.http.note_link();
+        let id = &ended.prompt.id;
+        if let Outcome::Succeeded(outputs) = &ended.outcome {
+            for (node, output) in &outputs.0 {
+                let text = render::event("executed", &render::executed(id, node, output));
+                self.send(Message::text(text)).await?;
+            }
+        }
+        self.send_json(render::verdict(ended)).await?;
+        self.send_json(("executing", json!({ "node": null, "prompt_id": id }))).await?;
+        if self.unacknowledged.len() < UNACKNOWLEDGED_MAX {
+            self.unacknowledged.push(ended.job);
+        }
+        Some(())
+    }
+
+    async fn send_json(&mut self, (kind, data): (&str, Value)) -> Option<()> {
+        self.send(Message::text(render::event(kind, &raw(&data)))).await
+    }
+
+    async fn send(&mut self, message: Message) -> Option<()> {
+        let timeout = self.http.gateway.clock().sleep(SEND_MAX);
+        tokio::select! {
+            biased;
+            sent = self.socket.send(message) => sent.ok(),
+            () = timeout => None,
+        }
+    }
+
+    async fn close(&mut self, status: &Status) -> Option<()> {
+        let code = match status.code() {
+            Code::Unauthenticated | Code::PermissionDenied => close_code::POLICY,
+            _ if self.http.gateway.is_closing() => close_code::AWAY,
+            _ => close_code::AGAIN,
+        };
+        let reason = status.message();
+        let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into();
+        let timeout = self.http.gateway.clock().sleep(CLOSE_MAX);
+        let handshake = async {
+            self.socket.send(Message::Close(Some(CloseFrame { code, reason }))).await.ok()?;
+            // Unread bytes would reset the connection, and the client could lose the last events.
+            while self.socket.recv().await?.is_ok() {}
+            Some(())
+        };
+        tokio::select! {
+            biased;
+            () = timeout => None,
+            closed = handshake => closed,
+        }
+    }
+}
+
+/// Returns ComfyUI's binary message: the type 1, the format and the image.
+fn preview(image: &[u8]) -> Option<Message> {
+    let format: u32 = match media_type(image) {
+        "image/jpeg" => 1,
+        "image/png" => 2,
+        _ => return None,
+    };
+    Some(Message::binary([&1_u32.to_be_bytes()[..], &format.to_be_bytes()[..], image].concat()))
+}
