@@ -5,7 +5,7 @@
 //!
 //! ComfyUI's clients do not retry, so a read waits through an election instead of failing.
 
-mod cache;
+pub(crate) mod cache;
 mod catalog;
 mod control;
 mod entries;

@@ -33,7 +33,7 @@ impl Gateway {
         self.listed(context, "ListPools", read).await
     }
 
-    /// Creates a pool, so that jobs can wait for its first worker. Repeating the request is harmless.
+    /// Creates a pool, so that jobs can wait for its first worker. A repeat is harmless.
     ///
     /// # Errors
     /// INVALID_ARGUMENT for a bad name or protocol. FAILED_PRECONDITION if the name is taken, there
@@ -59,7 +59,7 @@ impl Gateway {
     /// Removes a pool, and returns what it was. Its finished jobs and its settings stay.
     ///
     /// # Errors
-    /// NOT_FOUND for an unknown name, and FAILED_PRECONDITION while it has workers or unfinished jobs.
+    /// NOT_FOUND for an unknown name; FAILED_PRECONDITION while it has workers or unfinished jobs.
     pub async fn delete_pool(
         &self,
         context: &RequestContext,

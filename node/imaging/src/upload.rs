@@ -79,8 +79,8 @@ pub fn header(png: &[u8]) -> Result<Header, Error> {
     })
 }
 
-/// Returns the tenant that a PNG names in the way of [`normalize`]. Any file may be given: this reads
-/// only its first chunks, and inflates nothing.
+/// Returns the tenant that a PNG names in the way of [`normalize`]. Any file may be given: this
+/// reads only its first chunks, and inflates nothing.
 pub fn tenant_of(png: &[u8]) -> Option<String> {
     // The header and the mark of an ignored profile may precede it.
     chunks(png).take(3).find_map(|chunk| tenant_in(&chunk)).map(str::to_owned)

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 const ENTRY_BYTES: usize = 256;
 
 /// Holds values of at most `BYTES_MAX` bytes in all.
-pub(super) struct Cache<K, V, const BYTES_MAX: usize>(Mutex<Entries<K, V>>);
+pub(crate) struct Cache<K, V, const BYTES_MAX: usize>(Mutex<Entries<K, V>>);
 
 struct Entries<K, V> {
     by_key: BTreeMap<K, Entry<V>>,
@@ -30,7 +30,7 @@ impl<K, V, const BYTES_MAX: usize> Default for Cache<K, V, BYTES_MAX> {
 }
 
 impl<K: Ord + Clone, V: Clone, const BYTES_MAX: usize> Cache<K, V, BYTES_MAX> {
-    pub(super) fn get(&self, key: &K) -> Option<V> {
+    pub(crate) fn get(&self, key: &K) -> Option<V> {
         let entries = &mut *self.lock();
         let entry = entries.by_key.get_mut(key)?;
         let key = entries.by_use.remove(&entry.last_use)?;
@@ -40,7 +40,7 @@ impl<K: Ord + Clone, V: Clone, const BYTES_MAX: usize> Cache<K, V, BYTES_MAX> {
         Some(entry.value.clone())
     }
 
-    pub(super) fn insert(&self, key: K, value: V, bytes: usize) {
+    pub(crate) fn insert(&self, key: K, value: V, bytes: usize) {
         let (entries, bytes) = (&mut *self.lock(), bytes + ENTRY_BYTES);
         entries.uses += 1;
         entries.bytes += bytes;

@@ -47,7 +47,7 @@ impl WantedSettings {
         Ok(WantedSettings { changes, lists: wanted })
     }
 
-    /// Returns the changes that lead there from a state; none if only lists are wanted and it has them.
+    /// Returns the changes from a state; none if only lists are wanted, and it has them.
     ///
     /// # Errors
     /// [`Invalid`] for a key that is no list, a bad item, or too many changes.

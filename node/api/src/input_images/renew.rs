@@ -50,7 +50,7 @@ impl SentUploads {
 }
 
 impl Gateway {
-    /// Notes that an upload's holders have just received it, so its first jobs need not send it again.
+    /// Notes that an upload's holders have just received it, so its first jobs need not send it.
     pub(crate) fn note_sent(&self, upload: &wire::Artifact) {
         if let Ok(digest) = upload.digest.parse() {
             self.sent_uploads.take_if_due(digest, self.parts.clock.now());

@@ -73,8 +73,8 @@ impl Gateway {
     /// accepted job gets that job, whatever has changed since.
     ///
     /// # Errors
-    /// As [`Gateway::comfy_pool`], and as any submission. INVALID_ARGUMENT for a node class that the
-    /// pool cannot run, and NOT_FOUND for an input that has expired or is another tenant's.
+    /// As [`Gateway::comfy_pool`], and as any submission. INVALID_ARGUMENT for a node class that
+    /// the pool cannot run, and NOT_FOUND for an input that has expired or is another tenant's.
     pub async fn submit_workflow(
         &self,
         context: &RequestContext,

@@ -189,7 +189,7 @@ responses! {
         pools: Vec<Pool> = list(&reply.pools, Pool::new),
     };
 
-    /// A named queue whose jobs run on other image servers. A generate key sees only its tenant's share
+    /// A named queue whose jobs run on other image servers. A generate key sees only its own
     Pool(pool: &wire::Pool) {
         name: String,
         /// comfyui or openai-images

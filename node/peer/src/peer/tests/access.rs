@@ -36,8 +36,8 @@ const FOR_ALL: &str = "/api/v1/usage GetUsage /api/v1/pools ListPools \
     ServerReflectionInfo /openapi.json /api/v1/models /api/v1/loras /api/v1/capabilities \
     ListControlNets";
 /// What a `view` key may read beyond that.
-const FOR_VIEWERS: &str = "/api/v1/scaling GetScaling GetPoolScaling /api/v1/inventory GetInventory \
-    QueueStats GetSettings SettingsHistory DigestAt Trail Examine \
+const FOR_VIEWERS: &str = "/api/v1/scaling GetScaling GetPoolScaling \
+    /api/v1/inventory GetInventory QueueStats GetSettings SettingsHistory DigestAt Trail Examine \
     ListBackups GetRegions /metrics /api/v1/cluster /api/v1/queue /api/v1/regions /api/v1/config \
     /api/v1/config/history /api/v1/trail /api/v1/findings /api/v1/backups /sdapi/v1/memory";
 /// What an `operate` key may change beyond jobs. All else needs an admin or a node.
