@@ -173,7 +173,7 @@ struct UpstreamFlags {
     /// Run requests on this server instead of generating images (engine.upstream).
     #[arg(long, value_name = "URL")]
     upstream: Option<String>,
-    /// The upstream's API: comfyui, openai-images or, on a permanent node, openai (engine.protocol).
+    /// The upstream's API: comfyui, openai-images or, except on a worker, openai (engine.protocol).
     #[arg(long, value_name = "NAME")]
     protocol: Option<String>,
     /// The upstream's pool, or the model name that clients request from it (engine.serves).

@@ -111,7 +111,7 @@ pub struct WorkerOptions {
     pub gpu: String,
     /// The highest feature level that it supports. Default the latest.
     pub features: u32,
-    /// How long its jobs may continue when it stops. Default none, since image jobs have checkpoints.
+    /// How long its jobs may continue when it stops. Default none: image jobs have checkpoints.
     pub grace: Duration,
 }
 
@@ -245,8 +245,8 @@ impl RemoteWorker {
         let level = part.features;
         if self.remote.has_pool && self.remote.is_current() && level < features::POOLS {
             reasons.push(format!(
-                "pools need feature level {}, and the cluster is at {level}; upgrade every node and \
-                 worker",
+                "pools need feature level {}, and the cluster is at {level}; upgrade every node \
+                 and worker",
                 features::POOLS
             ));
         }

@@ -60,7 +60,13 @@ pub(super) fn images(job: &Job) -> Vec<Image> {
 /// Every node must encode the same bytes, so a change of them needs a feature level.
 pub(super) fn encode(job: &Job) -> Bytes {
     let images = images(job);
-    let file = |Image { file, digest, seed, .. }: &Image| json!({ "file": file, "digest": digest.to_string(), "seed": seed });
+    let file = |Image { file, digest, seed, .. }: &Image| {
+        json!({
+            "file": file,
+            "digest": digest.to_string(),
+            "seed": seed,
+        })
+    };
     let warning = |Warning { code, field, message }: &Warning| json!({ "code": code, "field": field, "message": message });
     let (results, inputs): (Vec<&Image>, _) = images.iter().partition(|it| !it.is_input);
     let mut record = Job { archive: Archive::Archived, ..job.clone() };

@@ -3,7 +3,7 @@
 //! ```text
 //!   <result> = <tenant>/<job>-<accepted index>[@<lineage>]
 //!   results/cluster-<id>/<result>/<n>.png, input.png, mask.png, control.png, job.json
-//!                                 <n>.<ext>, input-<n>.<ext>, workflow.json, manifest.json (of a pool)
+//!                    of a pool:   <n>.<ext>, input-<n>.<ext>, workflow.json, manifest.json
 //!   index/cluster-<id>/all/<inverted job>/<result>.<digest of job.json>
 //!   index/cluster-<id>/tenants/<tenant>/<inverted job>/<result>.<digest of job.json>
 //!   index/cluster-<id>/images/<digest>/<result>.<file>

@@ -60,8 +60,8 @@ pub trait Link: Send + Sync + 'static {
     /// Returns when the part shows an entry, or can no longer change.
     fn applied(&self, index: LogIndex) -> BoxFuture<'_, ()>;
 
-    /// Stores an image on permanent nodes. Only a rollout's probe image and a pool's catalog have no
-    /// lease.
+    /// Stores an image on permanent nodes. Only a rollout's probe image and a pool's catalog have
+    /// no lease.
     ///
     /// # Errors
     /// It is too large, or no node has stored it.

@@ -272,7 +272,7 @@ pub(super) async fn register(
     failed
 }
 
-/// Cuts a text to what the state takes. It may be a server's, and a node refuses control characters.
+/// Cuts a text to what the state takes. A node would refuse a server's control characters.
 fn cut(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].replace(char::is_control, " ")
 }

@@ -1,6 +1,6 @@
 //! Stores the files of a pool's worker, several at a time.
 //!
-//! A result has up to 65 files, most of them small, so round trips would dominate. All attempts of a
+//! A result has up to 65 files, mostly small, so round trips would dominate. All attempts of a
 //! worker share one limit, which is within what a node accepts from it.
 
 use super::{LeaseKey, Link};
@@ -73,5 +73,79 @@ impl Uploads {
         let bytes = data.len() as u64;
         let Kept { digest, holders } = self.link.store_image(lease, data).await?;
         Ok(ArtifactRef { digest, bytes, media_type, holders })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proposer::ProposeFailure;
+    use atelier_ports::testing::TokioClock;
+    use atelier_state::part::Part;
+    use atelier_state::{Command, Digest, FencingToken, JobId, LogIndex, Reply};
+    use futures_util::future::{BoxFuture, pending};
+    use futures_util::stream::BoxStream;
+    use tokio::time::{Instant, sleep};
+
+    /// Takes so long to store any file, and does nothing else.
+    struct SlowLink(Duration);
+
+    impl Link for SlowLink {
+        fn part(&self, _: &[JobId]) -> Arc<Part> {
+            Arc::default()
+        }
+
+        fn changes(&self) -> BoxStream<'static, ()> {
+            stream::pending().boxed()
+        }
+
+        fn is_member(&self) -> bool {
+            true
+        }
+
+        fn is_current(&self) -> bool {
+            true
+        }
+
+        fn propose(&self, _: Command) -> BoxFuture<'_, Result<(LogIndex, Reply), ProposeFailure>> {
+            Box::pin(pending())
+        }
+
+        fn applied(&self, _: LogIndex) -> BoxFuture<'_, ()> {
+            Box::pin(pending())
+        }
+
+        fn store_image(
+            &self,
+            _: Option<LeaseKey>,
+            _: Bytes,
+        ) -> BoxFuture<'_, Result<Kept, KeepError>> {
+            Box::pin(async move {
+                sleep(self.0).await;
+                Ok(Kept { digest: Digest([1; 32]), holders: Vec::new() })
+            })
+        }
+    }
+
+    /// Returns the seconds that a result takes, on a paused clock; `None` if it is not stored.
+    async fn seconds(files: usize, bytes: usize, each_s: u64) -> Option<u64> {
+        let (link, begun) = (Arc::new(SlowLink(Duration::from_secs(each_s))), Instant::now());
+        let (media_type, data) = (String::new(), Bytes::from(vec![0; bytes]));
+        let files = vec![Output { image: 0, media_type, data, warnings: Vec::new() }; files];
+        let uploads = Uploads::new(link, Arc::new(TokioClock(begun)));
+        uploads.store_result((JobId(1), FencingToken(1)), files).await.ok()?;
+        Some(begun.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn small_files_go_four_at_a_time_and_the_largest_alone() {
+        assert_eq!(seconds(64, 1, 1).await, Some(16));
+        assert_eq!(seconds(4, ARTIFACT_BYTES_MAX, 1).await, Some(4));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_result_whose_first_file_may_have_been_collected_is_not_named() {
+        assert_eq!(seconds(4, 1, 1_000).await, Some(1_000));
+        assert_eq!(seconds(5, 1, 1_000).await, None);
     }
 }

@@ -3,10 +3,12 @@
 use crate::support::*;
 use atelier_artifacts::digest_of;
 use atelier_artifacts::inventory::{Owner, needs};
-use atelier_engine::port::{Engine, EngineError, EngineState, WorkError};
+use atelier_cluster::traces::{self, Tracer};
+use atelier_engine::port::{Engine, EngineError, EngineState, EngineStep, StageTimes, WorkError};
 use atelier_engine::process::Fleet;
 use atelier_engine::testing::PaperPool;
 use atelier_ports::blob_store::MemoryShelf;
+use atelier_ports::traces::{Context, Span, Traces};
 use atelier_proto::client::v1 as wire;
 use atelier_state::pools::{PoolChange, Protocol};
 use atelier_state::{
@@ -14,8 +16,8 @@ use atelier_state::{
 };
 use bytes::Bytes;
 use prost::Message;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -246,4 +248,31 @@ async fn several_engines_as_one_have_their_pool() {
     let engine: Arc<dyn Engine> = PaperPool::new(POOL, Protocol::ComfyUi);
     let (fleet, _task) = Fleet::spawn(vec![engine], None);
     assert_eq!(fleet.pool().map(|role| role.name).as_deref(), Some(POOL));
+}
+
+#[derive(Default)]
+struct Spans(Mutex<Vec<Span>>);
+
+impl Traces for Spans {
+    fn tell(&self, span: Span) {
+        self.0.lock().unwrap().push(span);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_span_of_a_workflows_node_lasts_until_the_next_begins() {
+    let (sink, clock) = (Arc::<Spans>::default(), TestClock::new(WALL_MS));
+    let entropy = Arc::new(TestEntropy::default());
+    let tracer = Tracer::new(traces::Parts { sink: sink.clone(), clock, entropy, node: NodeId(1) });
+    let parent = Context { trace: [1; 16], span: [1; 8], sampled: true, state: String::new() };
+    let mut attempt = tracer.attempt(Some(parent), JobId(1), 1).unwrap();
+    for (node, took) in [("3", 700), ("9", 200)] {
+        let (stage, spent) = (format!("node:{node}"), StageTimes::default());
+        attempt.step(&EngineStep { stage, image: 0, step: 0, steps: 0, spent, preview: None });
+        sleep(ms(took)).await;
+    }
+    attempt.end(None);
+    let spans = sink.0.lock().unwrap();
+    let spans = Vec::from_iter(spans.iter().map(|it| (&*it.name, it.took.as_millis())));
+    assert_eq!(spans, [("node", 700), ("node", 200), ("attempt", 900)]);
 }

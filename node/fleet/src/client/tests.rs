@@ -3,16 +3,18 @@
 use super::connection::{Connection, Dialer};
 use super::engine::{Unfitness, restarts, shortened};
 use super::enroll::host_label;
-use super::remote::merge;
+use super::remote::{Remote, merge};
 use super::search::{Goal, Search};
 use super::session::{Addresses, Window};
-use super::{Credential, ModelFiles, WorkerEnd, WorkerParts, files};
+use super::{Credential, ModelFiles, WorkerEnd, WorkerOptions, WorkerParts, files};
 use atelier_engine::port::{EngineInfo, EngineState};
+use atelier_engine::testing::PaperPool;
 use atelier_net::system::TonicDial;
 use atelier_ports::Clock;
 use atelier_ports::testing::{Counting, TokioClock};
 use atelier_proto::peer::v1::PermanentNode;
 use atelier_state::part::{Outcome, Part};
+use atelier_state::pools::Protocol;
 use atelier_state::{JobId, LogIndex};
 use std::collections::BTreeSet;
 use std::io;
@@ -142,6 +144,20 @@ fn a_worker_ends_after_twenty_seconds_in_which_every_engine_is_unfit_without_an_
     assert_eq!(end_of(&|_| (Vec::new(), false)), None);
     assert_eq!(end_of(&|second| (vec![unfit()], (11..100).contains(&second))), Some(110));
     assert_eq!(end_of(&|at| (vec![if at == 15 { LOADING } else { unfit() }], false)), Some(36));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pools_worker_waits_for_its_server_without_a_time_limit() {
+    let (engine, key) = (PaperPool::new("studio", Protocol::ComfyUi), Credential::Key("k".into()));
+    engine.state.send_replace(unfit());
+    let clock = Arc::new(TokioClock(tokio::time::Instant::now()));
+    let parts =
+        WorkerParts::new(Arc::new(TonicDial), clock, Arc::new(Counting::default()), Some(engine));
+    let connection = Dialer::new(&parts, &key).expect("it is ASCII").connect("node");
+    let remote = Remote::new(&parts, &WorkerOptions::new(Vec::new(), key), &Default::default());
+    remote.attached.send_replace(Some(connection));
+    let ended = tokio::time::timeout(s(3_600), super::engine::watch(&remote, || false)).await;
+    assert_eq!(ended.ok(), None);
 }
 
 #[test]

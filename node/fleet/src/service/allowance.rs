@@ -43,7 +43,7 @@ pub(super) enum Content {
 }
 
 impl Allowance {
-    /// Without a lease, a ComfyUI pool's worker may store its catalog, and a canary its probe images.
+    /// Without a lease, a pool's worker may store its catalog, and a canary its probe images.
     pub(super) fn of(
         state: &State,
         worker: NodeId,

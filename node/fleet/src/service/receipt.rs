@@ -27,7 +27,7 @@ impl Receipts {
         Ok(Receipts(admission.receipt_key))
     }
 
-    /// Returns a file's receipt. `listed` is the number of files that it lists, if it is a manifest.
+    /// Returns a file's receipt. `listed` counts the files that it lists, if it is a manifest.
     pub(super) fn issue(
         &self,
         lease: LeaseKey,

@@ -112,7 +112,7 @@ impl Service {
     }
 }
 
-/// An older node would stop at an entry of a level that it does not know, before `apply` refuses it.
+/// An older node would stop at an entry of a later level, before `apply` could refuse it.
 fn check_allowed(state: &State, worker: NodeId, command: &Command) -> Result<(), Refusal> {
     state.check_worker_command(worker, command)?;
     let level = state.features();
@@ -242,4 +242,27 @@ fn check_defaults(ModelDefaults { width, height, steps, .. }: ModelDefaults) -> 
         return Ok(());
     }
     Err(format!("defaults: expected those of a valid job, got {width}x{height} and {steps} steps"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use atelier_state::fleet::{Admission, Enrollment};
+    use atelier_state::{ArtifactRef, Digest, RaiseFeatures, features};
+
+    #[test]
+    fn a_command_of_a_later_level_does_not_reach_the_log() {
+        let (mut state, level, worker) = (State::new(), features::WORKER_CLIENTS, NodeId(9));
+        let admission = Admission::new(None, [0; 32]);
+        let enrollment = Enrollment::new(admission, 1, "gpu".to_owned(), String::new());
+        state.apply(LogIndex(1), &Command::RaiseFeatures(RaiseFeatures { level }));
+        state.apply(LogIndex(9), &Command::ChangeFleet(FleetChange::Enroll(enrollment)));
+        let (digest, media_type) = (Digest([1; 32]), String::new());
+        let catalog = ArtifactRef { digest, bytes: 1, media_type, holders: Vec::new() };
+        let report = Command::pools(PoolChange::ReportCatalog(worker, catalog));
+        assert_eq!(check_allowed(&state, worker, &report), Err(Refusal::Unsupported(level)));
+        let level = features::POOLS;
+        state.apply(LogIndex(10), &Command::RaiseFeatures(RaiseFeatures { level }));
+        assert_eq!(check_allowed(&state, worker, &report), Ok(()));
+    }
 }

@@ -49,8 +49,8 @@ impl Config {
         let (protocol, name) = (self.pool.protocol, &self.engine.upstream.serves);
         if protocol.is_some() && !is_pool_name(name) {
             let expected = format!(
-                "a pool's name of at most {POOL_NAME_BYTES_MAX} letters, digits and .-_ that begins \
-                 with a letter or a digit"
+                "a pool's name of at most {POOL_NAME_BYTES_MAX} letters, digits and .-_ that \
+                 begins with a letter or a digit"
             );
             fault("engine.serves", &expected, format!("{name:?}"));
         }

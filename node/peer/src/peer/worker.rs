@@ -50,8 +50,8 @@ struct Process {
 
 /// Runs an ephemeral worker until a signal asks it to leave, or it cannot go on.
 ///
-/// Each of `places` gets an engine, unless it works for a pool. The configuration must have passed through
-/// [`super::claim_directory`].
+/// Each of `places` gets an engine, unless it works for a pool. The configuration must have passed
+/// through [`super::claim_directory`].
 ///
 /// # Errors
 /// - [`RunError::Start`]: it did not join; the text has the remedy.
