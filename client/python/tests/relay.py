@@ -53,7 +53,7 @@ class Handler(BaseHTTPRequestHandler):
                 for chunk in response.iter_bytes():
                     self.wfile.write(chunk)
 
-    do_GET = do_POST = do_DELETE = relay
+    do_GET = do_POST = do_PUT = do_DELETE = relay
 
 
 def lose_response(forward):

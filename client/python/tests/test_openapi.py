@@ -34,6 +34,8 @@ UNUSED_ROUTES = {
     "post /api/v1/jobs/{id}/retry",  # The client cannot choose the new job's id.
     "get /api/v1/events",  # Each job has its own stream.
     "get /api/v1/artifacts/{digest}",  # Has no metadata.
+    "get /api/v1/jobs/{id}/workflow",  # The caller has it.
+    "get /api/v1/jobs/{id}/outputs",  # Needs a pool; see test_workflows.py.
 }
 # Reads are linearizable, images are converted locally, and the tenant is in the body.
 UNUSED_PARAMETERS = {"stale", "format", "quality", "thumbnail", "x-tenant", "served_model"}
@@ -76,7 +78,8 @@ def call_everything(cluster, client, finished):
             client.cancel(event.job)
     client.delete(job)
     client.get(finished).images[0].pil()
-    list(client.list(phase="failed", tenant="app", node=1, search="cat"))
+    list(client.list(phase="failed", tenant="app", node=1, search="cat", pool="studio"))
+    list(client.list(kept=True, pool="studio"))
     client.usage(until="2999-01-01", tenant="app")
     for jobs in (client.list(), client.list(kept=True, tenant="app", search="cat")):
         assert next(jobs).id != next(jobs).id
@@ -86,7 +89,10 @@ def call_everything(cluster, client, finished):
     ("model", "name", "unused", "added"),
     [
         (atelier.Request, "JobRequest", {"wait"}, {"idempotency_key"}),
-        (atelier.Job, "Job", {"events_url", "served_model", "path"}, set()),
+        (atelier.Job, "Job", {"events_url", "served_model", "path"}, {"outputs"}),
+        (atelier.WorkflowOptions, "WorkflowRequest", {"wait", "workflow"}, {"idempotency_key"}),
+        (atelier.WorkflowInfo, "Workflow", {"request_url", "manifest_url"}, set()),
+        (atelier.Pool, "Pool", set(), set()),
         (atelier.Event, "JobEvent", set(), {"type"}),
         (atelier.Progress, "Progress", set(), set()),
         (atelier.JobWarning, "Warning", set(), set()),
@@ -101,7 +107,7 @@ def call_everything(cluster, client, finished):
 def test_fields_and_types(model, name, unused, added):
     hints, properties = get_type_hints(model), SCHEMAS[name]["properties"]
     assert (properties.keys() - hints.keys(), hints.keys() - properties.keys()) == (unused, added)
-    for field in hints.keys() - added - {"loras", "job", "progress", "preview"}:
+    for field in hints.keys() - added - {"loras", "job", "progress", "preview", "workflow"}:
         schema = properties[field]
         schema = SCHEMAS[schema["$ref"].split("/")[-1]] if "$ref" in schema else schema
         # A request may name a sampler that only a later server has.

@@ -19,7 +19,7 @@ from ._errors import (
     UnknownOutcomeError,
     WaitTimeoutError,
 )
-from ._fleet import Scaling, Usage, UsageRow
+from ._fleet import Pool, Scaling, Usage, UsageRow
 from ._image import Image
 from ._inputs import ImageInput
 from ._models import (
@@ -33,7 +33,10 @@ from ._models import (
     Progress,
     Request,
     Upload,
+    WorkflowInfo,
+    WorkflowOptions,
 )
+from ._outputs import OutputFile, Outputs
 from ._request import new_job_id
 from ._warnings import AtelierWarning
 
@@ -61,8 +64,11 @@ __all__ = [
     "KeyLimitError",
     "NotFoundError",
     "Options",
+    "OutputFile",
+    "Outputs",
     "PermissionDeniedError",
     "Phase",
+    "Pool",
     "Progress",
     "QueueFullError",
     "Request",
@@ -73,5 +79,7 @@ __all__ = [
     "Usage",
     "UsageRow",
     "WaitTimeoutError",
+    "WorkflowInfo",
+    "WorkflowOptions",
     "new_job_id",
 ]

@@ -1,26 +1,42 @@
 """The public operations. `Client` runs the same code, so it may await only its `Runner`."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Iterable
+import builtins
+import re
+from collections.abc import AsyncGenerator, Awaitable, Iterable, Mapping
 from datetime import date
 from functools import partial
 from time import monotonic
-from typing import Any, Literal, overload
+from typing import Any, Literal, TypeVar, overload
+from urllib.parse import quote
 
 from typing_extensions import Self, Unpack
 
 from ._batch import Batch
 from ._config import CA, authorization, base_urls, tls_context
-from ._errors import ConfigurationError
-from ._fleet import Scaling, Usage, UsageRow
+from ._errors import ConfigurationError, InvalidRequestError
+from ._fleet import Pool, Scaling, Usage, UsageRow
 from ._inputs import ImageInput, read_image
 from ._jobs import Jobs, within
-from ._models import DeletedJobs, Event, Job, Options, Phase, Request, Upload, parse
+from ._models import (
+    DeletedJobs,
+    Event,
+    Job,
+    Options,
+    Phase,
+    Request,
+    Upload,
+    WorkflowOptions,
+    parse,
+)
 from ._request import check_size, id_of, prepare, remember_content
 from ._retry import Nodes
 from ._runtime import Runner, clean_up
 from ._transport import Transport
 from ._warnings import AtelierWarning, Reporter, warn
+from ._workflow import Inputs, Workflow, prepare_workflow
+
+T = TypeVar("T")
 
 _PAGE_JOBS = 100
 _DELETE_JOBS_MAX = 1000
@@ -75,6 +91,50 @@ class AsyncClient:
         """
         submission = await self._runner.run(asyncio.to_thread(prepare, prompt, options, {}))
         return self._reporter.report(await self._runner.run(self._jobs.submit(submission)))
+
+    async def run_workflow(
+        self,
+        workflow: Workflow,
+        *,
+        inputs: Inputs | None = None,
+        set: Mapping[str, Any] | None = None,
+        progress: bool = False,
+        timeout: float | None = None,
+        download: bool = True,
+        **options: Unpack[WorkflowOptions],
+    ) -> Job:
+        """Submits a workflow and returns it with its `outputs`, as `submit_workflow` and `wait` do.
+
+        Ctrl-C or cancelling the task cancels the job, unless it has an `id` or `idempotency_key`.
+        """
+        preparing = asyncio.to_thread(prepare_workflow, workflow, inputs, set, options)
+        submission = await self._runner.run(preparing)
+        wait = partial(self._jobs.wait, progress=progress, timeout=timeout, download=download)
+        running = self._runner.run(self._jobs.generate(submission, wait, waits_if_full=False))
+        return self._reporter.report(await _recent("workflows", running))
+
+    async def submit_workflow(
+        self,
+        workflow: Workflow,
+        *,
+        inputs: Inputs | None = None,
+        set: Mapping[str, Any] | None = None,
+        **options: Unpack[WorkflowOptions],
+    ) -> Job:
+        """Uploads a ComfyUI workflow's inputs, and submits it to a pool as `submit` does a job.
+
+        An address is `NODE.INPUT`, where `NODE` is an id or a unique title.
+
+        Args:
+            workflow: A graph in the API format or the body of `POST /prompt`, as a dict, JSON or a
+                path; or a PNG that ComfyUI saved.
+            inputs: Paths, each for every string input that equals its file name. Or a dict from
+                such a string, or an address, to a path, bytes, an open file or an image.
+            set: New values by address, each of the type that it replaces.
+        """
+        preparing = asyncio.to_thread(prepare_workflow, workflow, inputs, set, options)
+        submitting = self._runner.run(self._jobs.submit(await self._runner.run(preparing)))
+        return self._reporter.report(await _recent("workflows", submitting))
 
     async def wait(
         self,
@@ -189,6 +249,7 @@ class AsyncClient:
         search: str | None = None,
         kept: bool = False,
         purged: bool = False,
+        pool: str | None = None,
     ) -> AsyncGenerator[Job, None]:
         """Yields jobs, newest first, and reads further pages as needed.
 
@@ -196,13 +257,15 @@ class AsyncClient:
         `purged` those of them that are only in object storage; neither takes `phase` or `node`.
         """
         phases = phase if phase is None or isinstance(phase, str) else ",".join(phase)
-        filters = {"phase": phases, "tenant": tenant, "node": node, "search": search}
+        filters = {"phase": phases, "tenant": tenant, "node": node, "search": search, "pool": pool}
         if empty := [name for name, it in filters.items() if it == ""]:
             raise ValueError(f"{empty[0]} is empty; leave it out to list all jobs")
         path, params = "/jobs", {name: it for name, it in filters.items() if it is not None}
         if kept or purged:
             if other := ", ".join(name for name in ("phase", "node") if name in params):
-                raise TypeError(f"kept jobs are filtered only by tenant and search; remove {other}")
+                raise TypeError(
+                    f"kept jobs are filtered only by tenant, pool and search; remove {other}"
+                )
             path, params = "/kept", {**params, "purged": purged}
         while True:
             page = await self._request("GET", path, params={**params, "limit": _PAGE_JOBS})
@@ -211,8 +274,9 @@ class AsyncClient:
                 warn(AtelierWarning(message, "kept_job_damaged", job_id=job_id))
             for job in map(self._jobs.parse, page["jobs"]):
                 # A node of an earlier version ignores these filters.
-                has_text = (search or "").lower() in job.prompt.lower()
-                if has_text and tenant in (None, job.tenant) and node in (None, job.node):
+                text = job.workflow.summary if job.workflow else job.prompt
+                is_wanted = (search or "").lower() in text.lower() and pool in (None, job.pool)
+                if is_wanted and tenant in (None, job.tenant) and node in (None, job.node):
                     yield job
             if page["next"] is None:
                 return
@@ -244,21 +308,44 @@ class AsyncClient:
             raise ValueError("tenant is empty; leave it out for all tenants")
         given = {"since": since, "until": until, "tenant": tenant}
         params = {name: str(it) for name, it in given.items() if it is not None}
-        data = await self._read_recent("/usage", params=params | {"daily": daily})
+        data = await _recent(
+            "/usage", self._request("GET", "/usage", params=params | {"daily": daily})
+        )
         return parse(Usage, data, rows=[parse(UsageRow, it) for it in data["rows"]])
 
-    async def scaling(self) -> Scaling:
-        """Returns how many slots the image queue needs. It needs the role `view`.
+    async def scaling(self, *, pool: str | None = None) -> Scaling:
+        """Returns how many slots the image queue, or a pool, needs. It needs the role `view`.
 
         If a node's signal is stale, the other URLs are asked. If all are stale, it warns.
         """
-        data = await self._read_recent("/scaling")
+        if pool == "":
+            raise ValueError("pool is empty; leave it out for the image queue")
+        path = f"/scaling?pool={quote(pool, safe='')}" if pool else "/scaling"
+        data = await _recent("/scaling", self._request("GET", path))
         if data.get("stale"):
-            data = await self._runner.run(self._transport.read_current("/scaling")) or data
+            data = await self._runner.run(self._transport.read_current(path)) or data
+        if data.get("pool") != pool:
+            raise ConfigurationError("the node reported the image queue; upgrade it to use pools")
         if data.get("stale"):
             message = "every node that responds is cut off or behind; do not scale on this signal"
             warn(AtelierWarning(message, "scaling_stale"))
         return parse(Scaling, data)
+
+    async def pools(self) -> builtins.list[Pool]:
+        """Returns the pools by name. A key with the role `generate` sees those that admit it."""
+        data = await _recent("pools", self._request("GET", "/pools"))
+        return [parse(Pool, it) for it in data["pools"]]
+
+    async def add_pool(
+        self, name: str, *, protocol: Literal["comfyui", "openai-images"] = "comfyui"
+    ) -> Pool:
+        """Creates a pool before its first worker does. It needs the role `admin`."""
+        adding = self._request("PUT", _pool_path(name), json={"protocol": protocol})
+        return parse(Pool, await _recent("pools", adding))
+
+    async def remove_pool(self, name: str) -> None:
+        """Removes a pool. Raises `ConflictError` if it has workers or unfinished jobs."""
+        await _recent("pools", self._request("DELETE", _pool_path(name)))
 
     async def close(self) -> None:
         """Interrupts the calls in progress and closes the connections. Images stay readable."""
@@ -266,15 +353,6 @@ class AsyncClient:
 
     async def _request(self, method: str, path: str, **options: Any) -> Any:
         return await self._runner.run(self._transport.request(method, path, **options))
-
-    async def _read_recent(self, path: str, **options: Any) -> Any:
-        """Reads a route that older nodes lack, which would look like a wrong URL."""
-        try:
-            return await self._request("GET", path, **options)
-        except ConfigurationError as error:
-            if error.status == 404:
-                error.args = (f"{error}\nif the URL is right, upgrade the nodes: they lack {path}",)
-            raise
 
     async def __aenter__(self) -> Self:
         return self
@@ -284,3 +362,22 @@ class AsyncClient:
 
     def __repr__(self) -> str:
         return f"{'Client' if self._blocking else 'AsyncClient'}({self._transport.nodes.urls})"
+
+
+async def _recent(what: str, call: Awaitable[T]) -> T:
+    """Awaits a call of a route that older nodes lack, which would look like a wrong URL."""
+    try:
+        return await call
+    except ConfigurationError as error:
+        if error.status == 404:
+            error.args = (f"{error}\nif the URL is right, upgrade the nodes: they lack {what}",)
+        raise
+
+
+def _pool_path(name: str) -> str:
+    # Any other name could lead to another route.
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", name):
+        raise InvalidRequestError(
+            f"expected a pool's name of letters, digits and .-_, got {name!r}"
+        )
+    return f"/pools/{name}"

@@ -75,6 +75,8 @@ class Client:
 
     generate = _call(AsyncClient.generate)
     submit = _call(AsyncClient.submit)
+    run_workflow = _call(AsyncClient.run_workflow)
+    submit_workflow = _call(AsyncClient.submit_workflow)
     wait = _call(AsyncClient.wait)
     watch = _generator(AsyncClient.watch)
     get = _call(AsyncClient.get)
@@ -85,6 +87,9 @@ class Client:
     upload = _call(AsyncClient.upload)
     usage = _call(AsyncClient.usage)
     scaling = _call(AsyncClient.scaling)
+    pools = _call(AsyncClient.pools)
+    add_pool = _call(AsyncClient.add_pool)
+    remove_pool = _call(AsyncClient.remove_pool)
     close = _call(AsyncClient.close)
 
     @overload

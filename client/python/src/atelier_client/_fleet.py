@@ -1,4 +1,4 @@
-"""The usage of tenants and the scaling signal, with the fields of the OpenAPI document."""
+"""The usage of tenants, the scaling signal and pools, with the fields of the OpenAPI document."""
 
 from dataclasses import dataclass
 
@@ -29,7 +29,7 @@ class Usage:
 
 @dataclass(frozen=True, kw_only=True)
 class Scaling:
-    """How many slots would finish the image queue's backlog within `drain_s` seconds."""
+    """How many slots would finish a queue's backlog within `drain_s` seconds."""
 
     slots_needed: int
     ephemeral_slots_needed: int
@@ -47,3 +47,26 @@ class Scaling:
     """How long the oldest job that could start has waited."""
     unusable_workers: int = 0
     """The ephemeral workers that are drained or out of rotation."""
+    pool: str | None = None
+    """The pool that it is about; `None` for the image queue."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Pool:
+    """A named queue whose jobs run on other image servers."""
+
+    name: str
+    protocol: str
+    """`comfyui` or `openai-images`."""
+    tenants: list[str]
+    """The tenants that may use it, or `*`. A key with the role `generate` sees only its own."""
+    queued: int
+    delayed: int
+    """The queued jobs that wait after a failed attempt."""
+    leased: int
+    """The running jobs."""
+    oldest_ms: int
+    jobs_max: int
+    workers: int
+    """Including those that are not ready."""
+    slots: int

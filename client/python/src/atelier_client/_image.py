@@ -18,29 +18,54 @@ from ._runtime import Runner, complete
 
 Download = Callable[[], Coroutine[Any, Any, bytes]]
 
+PNG_SIGNATURE = b"\x89PNG\r\n\x1a\n"
 _FORMATS = {".png": "PNG", ".jpg": "JPEG", ".jpeg": "JPEG", ".webp": "WEBP"}
 
 
-class Image:
+class Content:
+    """Bytes that are in memory, or are downloaded on first use."""
+
+    def __init__(self, source: builtins.bytes | Download) -> None:
+        self._source: builtins.bytes | Download | None = source
+
+    @property
+    def bytes(self) -> builtins.bytes:
+        """The file. An image has its generation parameters, or its workflow, as metadata."""
+        return complete(self._read(Runner(blocking=True)))
+
+    async def aread(self) -> builtins.bytes:
+        """Returns `bytes` without blocking the event loop."""
+        return await self._read(Runner(blocking=False))
+
+    async def _read(self, runner: Runner) -> builtins.bytes:
+        source = self._source
+        if source is None:
+            raise AtelierError("the file was copied before its download; call client.wait(job)")
+        if not isinstance(source, bytes):
+            source = self._source = await runner.run(source())
+        return source
+
+    def __getstate__(self) -> dict[str, Any]:
+        # A pending download holds the API key.
+        return {**vars(self), "_source": self._source if isinstance(self._source, bytes) else None}
+
+
+class Image(Content):
     """A PNG, which displays in a notebook and stays readable after its client is closed.
 
     `generate`, `wait` and `map` return images that are in memory. Others are downloaded on first
-    use; in asynchronous code, await `aread` or `asave` for that.
+    use; in asynchronous code, await `aread` or `asave` for that. A pool's image may be a JPEG or
+    a WebP instead.
 
     Attributes:
-        seed: The seed of this image.
+        seed: The seed of this image; 0 for a workflow's.
         digest: The BLAKE3 of the PNG without its metadata; `None` for a preview.
     """
 
     def __init__(self, source: bytes | Download, seed: int, digest: str | None = None) -> None:
-        self._source: bytes | Download | None = source
+        super().__init__(source)
         self.seed = seed
         self.digest = digest
-
-    @property
-    def bytes(self) -> builtins.bytes:
-        """The PNG file, with the generation parameters as metadata."""
-        return complete(self._read(Runner(blocking=True)))
 
     def pil(self) -> PIL.Image.Image:
         """Returns a new Pillow image. Its `info["parameters"]` has the generation parameters."""
@@ -59,35 +84,27 @@ class Image:
             raise ValueError(f"cannot save {target.name!r}; use the extension .png, .jpg or .webp")
         if quality is not None and (kind == "PNG" or not 1 <= quality <= 100):
             raise ValueError(f"quality {quality}: expected 1 to 100, and a .jpg or .webp file")
-        _replace(target, self.bytes if kind == "PNG" else _convert(self.pil(), kind, quality))
+        content = self._png() if kind == "PNG" else _convert(self.pil(), kind, quality)
+        replace_file(target, content)
         return target
-
-    async def aread(self) -> builtins.bytes:
-        """Returns `bytes` without blocking the event loop."""
-        return await self._read(Runner(blocking=False))
 
     async def asave(self, path: str | os.PathLike[str], *, quality: int | None = None) -> Path:
         """Does what `save` does without blocking the event loop."""
         await self.aread()
         return await asyncio.to_thread(self.save, path, quality=quality)
 
-    async def _read(self, runner: Runner) -> builtins.bytes:
-        source = self._source
-        if source is None:
-            raise AtelierError("the image was copied before its download; call client.wait(job)")
-        if not isinstance(source, bytes):
-            source = self._source = await runner.run(source())
-        return source
-
-    def __getstate__(self) -> dict[str, Any]:
-        # A pending download holds the API key.
-        return {**vars(self), "_source": self._source if isinstance(self._source, bytes) else None}
-
     def __repr__(self) -> str:
         return f"Image(seed={self.seed}, digest={self.digest!r})"
 
     def _repr_png_(self) -> builtins.bytes:
-        return self.bytes
+        return self._png()
+
+    def _png(self) -> builtins.bytes:
+        if self.bytes.startswith(PNG_SIGNATURE):
+            return self.bytes
+        image, file = self.pil(), io.BytesIO()
+        image.convert("RGBA" if image.has_transparency_data else "RGB").save(file, "PNG")
+        return file.getvalue()
 
 
 def _convert(image: PIL.Image.Image, kind: str, quality: int | None) -> bytes:
@@ -107,7 +124,7 @@ def _exif(parameters: str) -> bytes:
     return b"Exif\0\0" + struct.pack(">2sHI", b"MM", 42, 8) + root + exif + comment
 
 
-def _replace(path: Path, content: bytes) -> None:
+def replace_file(path: Path, content: bytes) -> None:
     target = path.resolve()
     partial = target.with_name(f".{secrets.token_hex(8)}.partial")
     try:

@@ -7,17 +7,20 @@ import asyncio
 import base64
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from typing import Any, TypeVar, cast
 
 from . import _errors as errors
-from ._image import Image
-from ._models import Event, EventType, FailedAttempt, Job, JobWarning, Progress, parse
+from ._image import Download, Image
+from ._models import Event, EventType, FailedAttempt, Job, JobWarning, Progress, WorkflowInfo, parse
+from ._outputs import parse_outputs
 from ._progress import step_bar
 from ._request import Submission
 from ._retry import logger
 from ._transport import Transport
 from ._watch import Watch
+from ._workflow import WorkflowSubmission
 
 T = TypeVar("T")
 
@@ -25,6 +28,7 @@ T = TypeVar("T")
 _ABANDON_TIMEOUT_S = 15.0
 # How often one submission uploads an expired image again.
 _REUPLOADS_MAX = 16
+_IMAGE_TYPES = ("image/png", "image/jpeg", "image/webp")
 
 
 class Jobs:
@@ -32,7 +36,11 @@ class Jobs:
         self._transport = transport
 
     async def generate(
-        self, submission: Submission, wait: Callable[[str], Awaitable[Job]], *, waits_if_full: bool
+        self,
+        submission: Submission | WorkflowSubmission,
+        wait: Callable[[str], Awaitable[Job]],
+        *,
+        waits_if_full: bool,
     ) -> Job:
         """Submits a job and waits for it. If that is cancelled, so is the job."""
         try:
@@ -49,8 +57,12 @@ class Jobs:
         except (errors.AtelierError, asyncio.TimeoutError) as error:
             logger.warning("could not cancel job %s: %r", job_id, error)
 
-    async def submit(self, submission: Submission, *, waits_if_full: bool = False) -> Job:
+    async def submit(
+        self, submission: Submission | WorkflowSubmission, *, waits_if_full: bool = False
+    ) -> Job:
         """Submits a job, and again after uploading each image that the node reports as missing."""
+        if isinstance(submission, WorkflowSubmission):
+            return await self._submit_workflow(submission)
         for _ in range(_REUPLOADS_MAX):
             try:
                 return await self._submit(submission, waits_if_full)
@@ -65,7 +77,29 @@ class Jobs:
             submission = submission.with_digest(missing, stored["digest"])
         return await self._submit(submission, waits_if_full)
 
-    async def _submit(self, submission: Submission, waits_if_full: bool) -> Job:
+    async def _submit_workflow(self, workflow: WorkflowSubmission) -> Job:
+        tenant = {"tenant": workflow.fields["tenant"]} if "tenant" in workflow.fields else {}
+        names, missing, reuploads = [""] * len(workflow.inputs), "", 0
+        while True:
+            for index, file in enumerate(workflow.inputs):
+                if names[index] == missing:
+                    params = {"name": file.file_name, **tenant}
+                    stored = await self._transport.request(
+                        "POST", "/inputs", content=file.content, params=params
+                    )
+                    names[index] = stored["name"]
+            submission = await asyncio.to_thread(workflow.encode, names)
+            try:
+                return await self._submit(submission, False, "/workflows")
+            except errors.NotFoundError as error:
+                expired = (it for it in error.details if it["code"] == "workflow_input_not_found")
+                missing, reuploads = next((it["args"]["name"] for it in expired), ""), reuploads + 1
+                if missing not in names or reuploads > _REUPLOADS_MAX + len(names):
+                    raise
+
+    async def _submit(
+        self, submission: Submission, waits_if_full: bool, path: str = "/jobs"
+    ) -> Job:
         headers = {
             "Content-Type": b"application/json",
             "Idempotency-Key": submission.idempotency_key.encode(),
@@ -73,7 +107,7 @@ class Jobs:
         try:
             data = await self._transport.request(
                 "POST",
-                "/jobs",
+                path,
                 content=submission.body,
                 headers=headers,
                 waits_if_full=waits_if_full,
@@ -100,10 +134,26 @@ class Jobs:
             error = kind(f"job {job.id} {job.phase}: {job.error}", job_id=job.id)
             error.job = job
             raise error
+        if job.workflow:
+            job = await self._with_outputs(job, download)
         if download:
             for image in job.images:
                 await image.aread()
         return job
+
+    async def _with_outputs(self, job: Job, download: bool) -> Job:
+        with _about(job.id):
+            data = await self._transport.request("GET", f"/jobs/{job.id}")
+            manifest = await self._transport.request("GET", f"/jobs/{job.id}/outputs")
+        outputs = parse_outputs(job.id, manifest, data["images"], partial(self._source, job.id))
+        if download:
+            for file in outputs.files:
+                await file.aread()
+        # They share their downloads with the files.
+        images = (it for it in outputs.files if it.media_type in _IMAGE_TYPES)
+        return replace(
+            job, outputs=outputs, images=[Image(it.aread, 0, it.digest) for it in images]
+        )
 
     async def _follow(self, job_id: str, progress: bool) -> Job:
         with step_bar(progress) as show:
@@ -122,20 +172,27 @@ class Jobs:
         with _about(job_id):
             return self.parse(await self._transport.request(method, f"/jobs/{job_id}{action}"))
 
-    async def _download(self, job_id: str, index: int) -> bytes:
+    def _source(self, job_id: str, index: int, media_type: str) -> Download:
+        return partial(self._download, job_id, index, media_type)
+
+    async def _download(self, job_id: str, index: int, media_type: str) -> bytes:
         # The URL in the response is not used, because its signature expires.
         path = f"/jobs/{job_id}/images/{index}"
+        # Without the subtype, a file of JSON stays bytes.
+        expect = media_type[: media_type.index("/") + 1]
         with _about(job_id):
-            return cast(bytes, await self._transport.request("GET", path, "image/png"))
+            return cast(bytes, await self._transport.request("GET", path, expect))
 
     def parse(self, data: Any) -> Job:
         return parse(
             Job,
             data,
             images=[
-                Image(partial(self._download, data["id"], index), it["seed"], it["digest"])
+                Image(self._source(data["id"], index, it["media_type"]), it["seed"], it["digest"])
                 for index, it in enumerate(data["images"])
+                if it["media_type"] in _IMAGE_TYPES
             ],
+            workflow=parse(WorkflowInfo, data["workflow"]) if data.get("workflow") else None,
             warnings=[parse(JobWarning, it) for it in data["warnings"]],
             failed_attempts=[parse(FailedAttempt, it) for it in data["failed_attempts"]],
             loras={it["name"]: it.get("weight", 1.0) for it in data.get("loras", [])},

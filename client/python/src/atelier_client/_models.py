@@ -10,6 +10,7 @@ from typing import Any, Literal, TypedDict, TypeVar
 from ._errors import AtelierError
 from ._image import Image
 from ._inputs import ImageInput
+from ._outputs import Outputs
 
 T = TypeVar("T")
 
@@ -38,6 +39,18 @@ class FailedAttempt:
     failed_ms: int
 
 
+@dataclass(frozen=True, kw_only=True)
+class WorkflowInfo:
+    """The workflow of a job."""
+
+    nodes: int
+    summary: str
+    """The start of its longest prompt."""
+    inputs: list[str]
+    """The stored names of its input files."""
+    client_id: str
+
+
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
 class Job:
     """A snapshot of a job. Times are milliseconds since 1970, or 0 for never."""
@@ -45,6 +58,7 @@ class Job:
     id: str
     phase: Phase
     images: list[Image]
+    """Of a workflow, its files that are PNG, JPEG or WebP."""
     warnings: list[JobWarning]
     error: str
     position: int
@@ -67,6 +81,11 @@ class Job:
     retry_at_ms: int
     deadline_ms: int
     max_runtime_s: int
+    pool: str | None = None
+    workflow: WorkflowInfo | None = None
+    """Set for a workflow, whose `prompt` is empty and whose size, steps and seed are 0."""
+    outputs: Outputs | None = None
+    """What a workflow has produced. Only `run_workflow` and `wait` read it."""
 
     prompt: str
     seed: int
@@ -112,6 +131,8 @@ class Job:
         return self.phase in ("succeeded", "failed", "cancelled")
 
     def __repr__(self) -> str:
+        if self.workflow:
+            return f"Job(id={self.id!r}, phase={self.phase!r}, pool={self.pool!r})"
         return (
             f"Job(id={self.id!r}, phase={self.phase!r}, prompt={self.prompt!r}, seed={self.seed})"
         )
@@ -119,10 +140,12 @@ class Job:
     def _repr_html_(self) -> str:
         images = " ".join(
             f'<img alt="{html.escape(self.prompt)}" '
-            f'src="data:image/png;base64,{base64.b64encode(image.bytes).decode()}">'
+            f'src="data:image/png;base64,{base64.b64encode(image._repr_png_()).decode()}">'
             for image in self.images
         )
-        caption = f"{self.prompt}\n{self.id}, seed {self.seed}, {self.phase}\n{self.error}".strip()
+        prompt = self.workflow.summary if self.workflow else self.prompt
+        origin = f"pool {self.pool}" if self.workflow else f"seed {self.seed}"
+        caption = f"{prompt}\n{self.id}, {origin}, {self.phase}\n{self.error}".strip()
         # Notebooks typeset text between dollar signs, except in <pre>.
         return f"<div>{images}<pre>{html.escape(caption)}</pre></div>"
 
@@ -131,7 +154,8 @@ class Job:
 class Progress:
     """The position within an attempt. `image` counts from 0, and `step` from 1 for each image."""
 
-    stage: Literal["encode", "denoise", "decode"]
+    stage: str
+    """`encode`, `denoise` or `decode`; of a workflow, `node:ID`."""
     image: int
     step: int
     steps: int
@@ -185,6 +209,7 @@ class Options(TypedDict, total=False):
     loras: Mapping[str, float] | None
     """Weights by name."""
     model_version: str | None
+    """A model version, or an `openai-images` pool."""
     sampler: str | None
     scheduler: str | None
     shift: float | None
@@ -230,6 +255,20 @@ class Request(Options):
     """An item of `map`: a prompt with options of its own."""
 
     prompt: str
+
+
+class WorkflowOptions(TypedDict, total=False):
+    """The keyword arguments of `run_workflow` and `submit_workflow`. Most are as in `Options`."""
+
+    pool: str | None
+    """By default the setting `comfy.pool`, or else the only ComfyUI pool."""
+    priority: int | None
+    tenant: str | None
+    deadline_s: int | None
+    max_runtime_s: int | None
+    keep: bool | None
+    id: str | None
+    idempotency_key: str | None
 
 
 def parse(model: type[T], data: Mapping[str, Any], **parsed: Any) -> T:

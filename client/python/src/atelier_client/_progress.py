@@ -44,6 +44,11 @@ def _bar(unit: str, total: int | None) -> tqdm[Any]:
 
 def _show(bar: tqdm[Any], event: Event) -> None:
     job, progress, done = event.job, event.progress, 0
+    if progress and progress.stage.startswith("node:") and job.phase == "running":
+        # Each node counts its own steps, and most have none.
+        bar.total, bar.n = progress.steps or None, progress.step
+        bar.set_description_str(progress.stage.replace(":", " ", 1))
+        return
     if progress and progress.stage == "denoise":
         # With an input image or an upscale, this differs from the job's steps.
         bar.total = progress.steps * job.count

@@ -74,6 +74,14 @@ def prepare(prompt: object, options: Mapping[str, Any], shared: Mapping[str, Any
         raise TypeError(f"prompt: expected a string, got {type(prompt).__name__}")
     merged = {**shared, **encode_options(options), "prompt": prompt}
     fields = {name: value for name, value in merged.items() if value is not None}
+    job_id, key, is_named = identify(fields)
+    body = json.dumps(fields, default=scalar, allow_nan=False).encode()
+    uploads = {str(it): it.content for it in fields.values() if isinstance(it, _Digest)}
+    return Submission(job_id, key, check_size(body), is_named, uploads)
+
+
+def identify(fields: dict[str, Any]) -> tuple[str, str, bool]:
+    """Gives the fields an id, takes their key, and returns both and whether either was chosen."""
     is_named = "id" in fields or "idempotency_key" in fields
     job_id = fields["id"] = id_of(fields.get("id", new_job_id()))
     # Always send a key. Without one, the node derives the key and the random seed from a proxy's
@@ -84,9 +92,7 @@ def prepare(prompt: object, options: Mapping[str, Any], shared: Mapping[str, Any
         raise InvalidRequestError(
             "idempotency_key: expected 1 to 128 bytes of UTF-8 without spaces or double quotes"
         )
-    body = json.dumps(fields, default=_scalar, allow_nan=False).encode()
-    uploads = {str(it): it.content for it in fields.values() if isinstance(it, _Digest)}
-    return Submission(job_id, key, check_size(body), is_named, uploads)
+    return job_id, key, is_named
 
 
 def check_size(body: bytes) -> bytes:
@@ -96,11 +102,15 @@ def check_size(body: bytes) -> bytes:
     return body
 
 
-def check_names(options: Mapping[str, Any]) -> None:
+def check_names(options: Mapping[str, Any], known: type = Options) -> None:
     for name in options:
-        if name not in Options.__annotations__:
-            similar = difflib.get_close_matches(str(name), Options.__annotations__, n=1)
-            hint = f"did you mean {similar[0]!r}?" if similar else "see atelier_client.Options"
+        if name not in known.__annotations__:
+            similar = difflib.get_close_matches(str(name), known.__annotations__, n=1)
+            hint = (
+                f"did you mean {similar[0]!r}?"
+                if similar
+                else f"see atelier_client.{known.__name__}"
+            )
             raise TypeError(f"unknown option {name!r}; {hint}")
 
 
@@ -129,7 +139,7 @@ def _encode(name: str, value: Any) -> Any:
     return value
 
 
-def _scalar(value: Any) -> Any:
+def scalar(value: Any) -> Any:
     """Converts NumPy's and PyTorch's numbers."""
     if hasattr(value, "item"):
         return value.item()

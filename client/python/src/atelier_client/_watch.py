@@ -33,6 +33,7 @@ class Watch:
         self._headers: dict[str, str] = {}
         self._state: tuple[object, ...] = ()
         self._step: tuple[int, ...] = ()
+        self._stage = ""
 
     async def events(self) -> RawEvents:
         while True:
@@ -88,7 +89,12 @@ class Watch:
         if name == "step":
             it = data["progress"]
             step = it["token"], it["image"], _STAGES.get(it["stage"], 1), it["step"]
-            is_new, self._step = step > self._step, max(step, self._step)
+            is_new = step > self._step
+            if it["stage"].startswith("node:") and step[:1] == self._step[:1]:
+                # The nodes of a workflow run in any order, and may count their steps repeatedly.
+                is_new = (it["stage"], step) != (self._stage, self._step)
+            if is_new:
+                self._stage, self._step = it["stage"], step
         else:
             job = data["job"]
             state = job["phase"], job["token"], job["position"], job.get("waiting_reason")
