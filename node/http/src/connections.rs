@@ -77,6 +77,13 @@ impl Default for Bounds {
     }
 }
 
+#[cfg(test)]
+impl Bounds {
+    pub(crate) fn with_connections(connections: usize) -> Bounds {
+        Bounds { connections, ..Bounds::default() }
+    }
+}
+
 /// The connections on which nothing is asked, the longest quiet first.
 #[derive(Default)]
 pub struct Quiet {

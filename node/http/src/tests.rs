@@ -3,6 +3,7 @@
 mod admin;
 mod browsers;
 mod callers;
+mod comfy;
 mod contract;
 mod fields;
 mod guidance;

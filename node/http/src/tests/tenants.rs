@@ -12,16 +12,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 /// A key's name and tenant, and the byte that its secret is made of.
-type User = (&'static str, u8);
-const ADA: User = ("ada", 1);
-const BOB: User = ("bob", 2);
+pub(super) type User = (&'static str, u8);
+pub(super) const ADA: User = ("ada", 1);
+pub(super) const BOB: User = ("bob", 2);
 const ROOT: User = ("root", 3);
 
 const JOBS: &str = "/api/v1/jobs";
 const TXT2IMG: &str = "/sdapi/v1/txt2img";
 const GENERATIONS: &str = "/v1/images/generations";
 
-fn closed() -> Door {
+pub(super) fn closed() -> Door {
     let door = door().risen();
     let create = |(name, byte): User, role| {
         let Fingerprint { id, hash } = Fingerprint::of_key(&new_key(&[byte; _])).expect("a key");
@@ -41,7 +41,7 @@ fn closed() -> Door {
     door
 }
 
-fn by((_, byte): User, request: HttpRequest<Body>) -> HttpRequest<Body> {
+pub(super) fn by((_, byte): User, request: HttpRequest<Body>) -> HttpRequest<Body> {
     with(request, "authorization", &format!("Bearer {}", new_key(&[byte; _])))
 }
 
