@@ -109,7 +109,8 @@ impl Studio {
     }
 
     fn change_settings(&self, changes: Vec<SettingChange>) {
-        let (expected_version, author) = (self.gateway.view().state.settings_version(), Author::default());
+        let (expected_version, author) =
+            (self.gateway.view().state.settings_version(), Author::default());
         self.commit(Command::SetSettings(SetSettings { expected_version, changes, author }));
     }
 
@@ -197,7 +198,10 @@ async fn a_prompt_passes_through_the_queue_to_the_history_under_every_prefix() {
         let (id, job) = door.accepted(form).await;
         assert_eq!((id.len(), id.replace('-', "")), (36, format!("{:032x}", job.0)));
         let item = &door.get(&at("/queue")).await.json()["queue_pending"][0];
-        assert_eq!((&item[1], &item[2], &item[3]["client_id"]), (&json!(id), &graph(1), &json!("me")));
+        assert_eq!(
+            (&item[1], &item[2], &item[3]["client_id"]),
+            (&json!(id), &graph(1), &json!("me"))
+        );
         assert_eq!(door.get(&at("/prompt")).await.json()["exec_info"]["queue_remaining"], 1);
         let lease = door.start(job);
         assert_eq!(door.get(&at("/queue")).await.json()["queue_running"][0][1], id);
@@ -213,7 +217,8 @@ async fn a_prompt_passes_through_the_queue_to_the_history_under_every_prefix() {
         for path in ["/history".to_owned(), format!("/history?prompt_id={id}")] {
             assert_eq!(&door.get(&at(&path)).await.json()[&id], entry);
         }
-        let image = door.get(&at(&format!("/view?filename={job}-0.png&subfolder=&type=output"))).await;
+        let image =
+            door.get(&at(&format!("/view?filename={job}-0.png&subfolder=&type=output"))).await;
         assert_eq!(image.header("content-type"), "image/png");
         assert_eq!(image.body, crate::png_of_tests(8, 8));
     }
@@ -229,7 +234,10 @@ async fn a_failure_has_the_fields_that_clients_read() {
     let status = &door.get(&format!("/history/{id}")).await.json()[&id]["status"];
     assert_eq!((&status["status_str"], &status["completed"]), (&json!("error"), &json!(false)));
     let (kind, error) = (&status["messages"][2][0], &status["messages"][2][1]);
-    assert_eq!((kind, &error["exception_message"]), (&json!("execution_error"), &json!("out of paper")));
+    assert_eq!(
+        (kind, &error["exception_message"]),
+        (&json!("execution_error"), &json!("out of paper"))
+    );
     for field in ["node_id", "node_type", "exception_type", "traceback"] {
         assert!(!error[field].is_null(), "{field}");
     }
@@ -254,7 +262,11 @@ async fn a_node_that_lags_waits_instead_of_denying_a_prompt() {
     assert_eq!(image.status, StatusCode::OK);
 
     door.log.lag();
-    door.commit(Command::pools(PoolChange::Add("b".into(), Protocol::OpenAiImages, Author::default())));
+    door.commit(Command::pools(PoolChange::Add(
+        "b".into(),
+        Protocol::OpenAiImages,
+        Author::default(),
+    )));
     assert_eq!(refusal(&door.get("/queue").await), (503, "unavailable".into()));
     assert!(door.get(&path).await.json()[&id].is_object(), "an end needs no leader");
 }
@@ -310,7 +322,8 @@ async fn the_history_is_paged_and_others_do_not_push_out_the_callers_prompt() {
 #[tokio::test(start_paused = true)]
 async fn a_chosen_id_is_echoed_makes_retries_safe_and_belongs_to_its_tenant() {
     let door = shared_studio();
-    let named = |id: &str, color| post("/prompt", &json!({ "prompt": graph(color), "prompt_id": id }));
+    let named =
+        |id: &str, color| post("/prompt", &json!({ "prompt": graph(color), "prompt_id": id }));
     let first = door.accepted(by(ADA, named(CHOSEN, 1))).await;
     assert_eq!(first.0, CHOSEN);
     assert_eq!(door.accepted(by(ADA, named(CHOSEN, 1))).await, first);

@@ -132,7 +132,10 @@ async fn a_socket_follows_a_prompt_of_another_node_and_hides_its_first_attempt()
     let (id, job) = door.prompted(1).await;
     let (_, token) = door.start(job);
     let start = client.event().await;
-    assert_eq!((&start["type"], &start["data"]["prompt_id"]), (&json!("execution_start"), &json!(id)));
+    assert_eq!(
+        (&start["type"], &start["data"]["prompt_id"]),
+        (&json!("execution_start"), &json!(id))
+    );
     assert_eq!(client.event().await["type"], "execution_cached");
     door.commit(Command::Revoke(Revoke { job, token, reason: RevokeReason::Silent }));
     door.succeed(door.start(job)).await;
