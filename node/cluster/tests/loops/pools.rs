@@ -49,11 +49,10 @@ impl Pool {
 
     /// Starts a worker, and waits until it has registered. All share one store.
     async fn join(&self, node: u64) -> (Arc<PaperPool>, (CancellationToken, JoinHandle<()>)) {
-        let (log, clock) = (self.cluster.log(node), TestClock::new(WALL_MS));
         let (shelf, liveness) = (Arc::new(self.shelf.clone()), self.peer.liveness.clone());
         let peer = match node {
             1 => self.peer.clone(),
-            _ => TestPeer::sharing(log, clock, shelf, liveness),
+            _ => TestPeer::sharing(self.cluster.log(node), TestClock::new(WALL_MS), shelf, liveness),
         };
         let engine = PaperPool::new(POOL, Protocol::ComfyUi);
         let worker = peer.work(Some(engine.clone()));
@@ -168,19 +167,21 @@ async fn a_worker_whose_server_is_down_stays_in_its_pool() {
 async fn a_declined_job_moves_on_and_fails_with_the_text_of_the_last_worker() {
     let pool = Pool::new();
     let [(lacking, _first), (able, _second)] = [pool.join(1).await, pool.join(2).await];
-    fail(&lacking, WorkError::declined("no model a.safetensors".to_owned()));
-    for job in 1..=20 {
-        pool.submit(job, |_| {}).await;
+    for job in 1..=2 {
+        pool.cluster.phase(pool.submit(job, |_| {}).await, "leased").await;
     }
-    sleep(ms(1_000)).await;
-    assert!(lacking.begun.borrow().len() >= 19, "a decline waits for no heartbeat");
+    // Heartbeats list both attempts by then.
+    sleep(ms(600)).await;
+    fail(&lacking, WorkError::declined("no model a.safetensors".to_owned()));
+    let state = eventually("a decline", || Some(pool.cluster.state()).filter(|it| it.leased_count() == 1)).await;
+    assert_eq!(pool.peer.liveness.get().lingering(NodeId(1), &state), 0, "its slot is free at once");
     able.succeed_with(files(1));
-    for job in 1..=20 {
+    for job in 1..=2 {
         let job = pool.cluster.phase(JobId(job), "succeeded").await;
         assert_eq!((job.last_node, job.attempts.len()), (Some(NodeId(2)), 0));
     }
     fail(&able, WorkError::declined("no model a.safetensors".to_owned()));
-    let job = pool.cluster.phase(pool.submit(21, |_| {}).await, "failed").await;
+    let job = pool.cluster.phase(pool.submit(3, |_| {}).await, "failed").await;
     assert_eq!((job.leases, &*job.attempts[0].error), (2, "no model a.safetensors"));
     assert!(!pool.is_open(1) && !pool.is_open(2));
 }
@@ -230,17 +231,17 @@ async fn at_shutdown_a_workflow_may_finish_and_is_otherwise_given_back() {
 #[tokio::test(start_paused = true)]
 async fn the_leader_ends_a_workflow_that_is_late_and_moves_one_whose_worker_is_gone() {
     let pool = Pool::new();
-    let (_engine, (_stop, worker)) = pool.join(1).await;
+    let _first = pool.join(2).await;
     let limited = pool.submit(1, |it| (it.max_runtime_s, it.attempts_max) = (3, 1)).await;
     let error = pool.cluster.phase(limited, "failed").await.attempts.remove(0).error;
     assert!(error.contains("max_runtime_s"), "{error}");
 
     let job = pool.submit(2, |_| {}).await;
     pool.cluster.phase(job, "leased").await;
-    worker.abort();
-    let (other, _second) = pool.join(2).await;
+    pool.cluster.expel(2);
+    let (other, _second) = pool.join(1).await;
     other.succeed_with(files(1));
-    assert_eq!(pool.cluster.phase(job, "succeeded").await.last_node, Some(NodeId(2)));
+    assert_eq!(pool.cluster.phase(job, "succeeded").await.last_node, Some(NodeId(1)));
 }
 
 #[tokio::test(start_paused = true)]
