@@ -52,7 +52,9 @@ impl Pool {
         let (shelf, liveness) = (Arc::new(self.shelf.clone()), self.peer.liveness.clone());
         let peer = match node {
             1 => self.peer.clone(),
-            _ => TestPeer::sharing(self.cluster.log(node), TestClock::new(WALL_MS), shelf, liveness),
+            _ => {
+                TestPeer::sharing(self.cluster.log(node), TestClock::new(WALL_MS), shelf, liveness)
+            }
         };
         let engine = PaperPool::new(POOL, Protocol::ComfyUi);
         let worker = peer.work(Some(engine.clone()));
@@ -173,8 +175,14 @@ async fn a_declined_job_moves_on_and_fails_with_the_text_of_the_last_worker() {
     // Heartbeats list both attempts by then.
     sleep(ms(600)).await;
     fail(&lacking, WorkError::declined("no model a.safetensors".to_owned()));
-    let state = eventually("a decline", || Some(pool.cluster.state()).filter(|it| it.leased_count() == 1)).await;
-    assert_eq!(pool.peer.liveness.get().lingering(NodeId(1), &state), 0, "its slot is free at once");
+    let state =
+        eventually("a decline", || Some(pool.cluster.state()).filter(|it| it.leased_count() == 1))
+            .await;
+    assert_eq!(
+        pool.peer.liveness.get().lingering(NodeId(1), &state),
+        0,
+        "its slot is free at once"
+    );
     able.succeed_with(files(1));
     for job in 1..=2 {
         let job = pool.cluster.phase(JobId(job), "succeeded").await;

@@ -15,7 +15,11 @@ fn declines_do_not_count_as_leases_that_took_a_worker_down() {
     let (mut world, job) = (World::new(), JobId(1));
     let (kind, queue) = (Protocol::ComfyUi.kind().into(), Some("studio".into()));
     let raise = Command::RaiseFeatures(RaiseFeatures { level: 21 });
-    world.apply(&[raise, join(1), Command::Submit(Submit { kind, queue, ..submit(job.0) })]);
+    world.apply(&[
+        raise,
+        join(1),
+        Command::Submit(Submit { kind, queue, tenant: "default".into(), ..submit(job.0) }),
+    ]);
     let assign = |node| Command::Assign(Assign { job, node: NodeId(node), incarnation: 1 });
     // Half of the workers that lack the model leave again.
     for node in 2..=81 {
