@@ -87,6 +87,15 @@ mod tests {
         "null",
     ];
 
+    #[test]
+    fn a_node_with_the_id_of_a_field_is_read_back() {
+        for id in ["class_type", "prompt", "nodes", "extra_data"] {
+            let graph = format!(r#"{{"{id}":{{"class_type":"A"}}}}"#);
+            assert!(Request::parse(graph.as_bytes()).is_ok(), "{id}");
+            check_request(graph.as_bytes());
+        }
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig {
             cases: 2_000,

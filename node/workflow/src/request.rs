@@ -55,7 +55,7 @@ impl Request {
         let mut body: Object = serde_json::from_slice(&text).map_err(malformed("JSON"))?;
         let graph = match body.get("prompt").map(|it| serde_json::from_str::<Object>(it.get())) {
             // Unless it is a node with that id.
-            Some(Ok(nodes)) if nodes.get("class_type").is_none() => nodes,
+            Some(Ok(nodes)) if !is_node(&nodes) => nodes,
             Some(Err(error)) => return Err(malformed("prompt")(error)),
             _ if body.get("client_id").is_some() => return Err(WorkflowError::Empty),
             _ => std::mem::take(&mut body),
@@ -95,6 +95,11 @@ impl Request {
         within(bytes.len(), REQUEST_BYTES_MAX, "bytes")?;
         check_size(&bytes, VALUES_MAX).map(|()| bytes)
     }
+}
+
+/// Whether an object is a node, and not a graph in which a node has the id `class_type`.
+fn is_node(object: &Object) -> bool {
+    object.get("class_type").is_some_and(|class| !class.get().starts_with('{'))
 }
 
 /// Removes a field, and parses it. `null` counts as absent.
