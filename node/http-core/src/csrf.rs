@@ -56,6 +56,22 @@ pub fn check_name(http: &HttpState, headers: &HeaderMap) -> Result<(), Problem> 
     Err(Problem::new(StatusCode::FORBIDDEN, "unknown_host", text))
 }
 
+/// Lets a page submit a workflow only from the node's own origin, or from an allowed one.
+///
+/// A workflow can run code on its server. A key is no exception, because a proxy may have added it.
+///
+/// # Errors
+/// 403 for another port or subdomain of the same site, and as [`check_name`].
+pub fn check_workflow_origin(http: &HttpState, request: &Request) -> Result<(), Problem> {
+    if request.extensions().get::<cors::Allowed>().is_some() {
+        return Ok(());
+    }
+    if request.headers().get(FETCH_SITE).is_some_and(|site| site == "same-site") {
+        return Err(rejection());
+    }
+    check_name(http, request.headers())
+}
+
 fn is_known(http: &HttpState, host: &str) -> bool {
     let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     let is_private = !host.contains('.') || PRIVATE.iter().any(|ending| host.ends_with(ending));

@@ -63,11 +63,8 @@ fn chosen_schema() -> Schema {
 }
 
 async fn submit(State(http): State<HttpState>, place: Place, request: Request) -> Answer {
+    csrf::check_workflow_origin(&http, &request)?;
     let (call, body) = HttpRequest::read_without_images(&http, request, REQUEST_BYTES_MAX).await?;
-    if call.identity.key().is_none() {
-        // A workflow can run code on its server.
-        csrf::check_name(&http, &call.headers)?;
-    }
     let (context, key) = (call.context(), call.key(&body)?.unwrap_or_default());
     let request = http.gateway.read_workflow(&context, body).await?;
     let (reply, prompt) = http.gateway.submit_prompt(&context, &place.pool, key, request).await?;

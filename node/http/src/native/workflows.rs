@@ -11,7 +11,7 @@ use crate::query::Query;
 use crate::request::{HttpRequest, PICTURE_BODY_BYTES_MAX, SMALL_BYTES};
 use crate::routes::{BYTES, Route, get, post};
 use crate::schema::{Schema, any, binary, boolean, string};
-use crate::{HttpState, Open, reply};
+use crate::{HttpState, Open, csrf, reply};
 use atelier_api::messages::{workflow_not_found, workflow_without_outputs};
 use atelier_http_core::body::Body;
 use atelier_http_core::job_fields::Priority;
@@ -82,6 +82,7 @@ fn json_object() -> Schema {
 }
 
 async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
+    csrf::check_workflow_origin(&http, &request)?;
     let (mut call, body) = HttpRequest::read_without_images(&http, request, BODY_BYTES_MAX).await?;
     let whole = body.clone();
     let (mut fields, workflow) = http.gateway.beside(move || Ok(split(&whole))).await??;

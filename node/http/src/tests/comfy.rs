@@ -489,8 +489,19 @@ async fn every_refusal_has_comfyuis_shape() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_page_under_a_rebound_name_cannot_run_a_workflow() {
-    let request = with(post("/prompt", &prompt(1)), "host", "rebound.example");
-    let told = studio().send(with(request, "origin", "http://rebound.example")).await;
-    assert_eq!(refusal(&told), (403, "unknown_host".into()));
+async fn only_a_page_of_the_node_itself_can_run_a_workflow() {
+    let door = studio();
+    let native = json!({ "workflow": graph(1) });
+    for (path, body) in [("/prompt", prompt(1)), ("/api/v1/workflows", native)] {
+        for (host, origin, site, is_allowed) in [
+            ("rebound.example", "http://rebound.example", "same-origin", false),
+            ("localhost:7860", "http://localhost:8000", "same-site", false),
+            ("localhost:7860", "http://localhost:7860", "same-origin", true),
+        ] {
+            let request = with(with(post(path, &body), "host", host), "origin", origin);
+            let status = door.send(with(request, "sec-fetch-site", site)).await.status;
+            let outcome = (status.is_success(), status.as_u16() == 403);
+            assert_eq!(outcome, (is_allowed, !is_allowed), "{path} from {origin}");
+        }
+    }
 }
