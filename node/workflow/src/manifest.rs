@@ -15,6 +15,8 @@ const VALUES_MAX: usize = 100_000;
 const ARTIFACT: &str = "artifact";
 /// What a server says about a file's place. Video Helper Suite adds `fullpath`.
 const PLACE: [&str; 4] = ["filename", "subfolder", "type", "fullpath"];
+/// The types of the files that are results. Loaders show their input with the type `input`.
+const KINDS: [&str; 2] = ["output", "temp"];
 
 /// The last artifact of a workflow.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -80,6 +82,11 @@ impl Manifest {
     pub fn parse(bytes: &[u8]) -> Result<Manifest, WorkflowError> {
         check(bytes)?;
         let manifest: Manifest = serde_json::from_slice(bytes).map_err(malformed("manifest"))?;
+        // `history_outputs` repeats a file's type for each entry that refers to the file.
+        if !manifest.files.iter().all(|file| KINDS.contains(&file.kind.as_str())) {
+            let text = "manifest: expected files of the type output or temp";
+            return Err(WorkflowError::Malformed(text.to_owned()));
+        }
         within(manifest.files.len(), FILES_MAX, "output files").map(|()| manifest)
     }
 
@@ -106,9 +113,7 @@ impl OutputFile {
 
     fn of(node: &str, entry: &Map<String, Value>) -> Option<OutputFile> {
         let text = |key| entry.get(key).and_then(Value::as_str);
-        // Loaders show their input with the type `input`, which is no result.
-        let kind =
-            Some(text("type").unwrap_or("output")).filter(|it| ["output", "temp"].contains(it));
+        let kind = Some(text("type").unwrap_or("output")).filter(|it| KINDS.contains(it));
         Some(OutputFile {
             node: node.to_owned(),
             filename: text("filename")?.to_owned(),

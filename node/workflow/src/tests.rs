@@ -115,6 +115,17 @@ fn a_manifest_lists_saved_files_first_and_keeps_other_outputs() {
 }
 
 #[test]
+fn a_manifest_cannot_multiply_a_long_text_through_its_references() {
+    let parse = |kind: &str| {
+        let file = json!({ "node": "1", "filename": "a", "subfolder": "", "type": kind });
+        let outputs = json!({ "1": { "images": vec![json!({ "artifact": 0 }); 30_000] } });
+        Manifest::parse(json!({ "files": [file], "outputs": outputs }).to_string().as_bytes())
+    };
+    assert!(parse("temp").is_ok());
+    assert!(parse(&"x".repeat(500_000)).is_err());
+}
+
+#[test]
 fn pythons_numbers_become_null_outside_strings() {
     let text = json::without_non_finite(br#"["NaN\\",NaN,-Infinity,Infinity]"#);
     let value: Value = serde_json::from_slice(&text).expect("it is JSON");
