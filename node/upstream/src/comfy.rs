@@ -68,6 +68,8 @@ struct Memory {
     queued: Option<String>,
     /// The prompts whose history and files have yet to be deleted.
     prompts: BTreeSet<String>,
+    /// Those whose folder may hold the only copy of a file. It stays until it counts as abandoned.
+    kept: BTreeSet<String>,
     /// The node classes that have returned files. It is bounded by the classes that the server has.
     writers: BTreeSet<String>,
     /// Since when cancelled prompts are in the queue.
@@ -211,7 +213,8 @@ impl Comfy {
         if let Err(error) = deleted.await {
             tracing::warn!(%error, "cannot delete prompts from ComfyUI's history");
         }
-        let folders = prompts.into_iter().chain([self.id.clone()]).collect();
+        let kept = std::mem::take(&mut memory.kept);
+        let folders = prompts.difference(&kept).chain([&self.id]).cloned().collect();
         files::delete(&self.directory, files::Which::Named(folders)).await;
     }
 }

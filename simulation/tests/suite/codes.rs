@@ -54,10 +54,11 @@ deadline_missed | 504 | The job that the request waited for missed its [deadline
 ";
 
 /// The warnings of the engine and the state machine, which have no catalog.
-const OTHER_WARNINGS: [(&str, &str); 4] = [
+const OTHER_WARNINGS: [(&str, &str); 5] = [
     ("prompt_truncated", "the model reads only the start of the prompt; put what matters first"),
     ("vae_tiled", "the worker lacked memory, so the VAE ran in tiles; colours may be uneven"),
     ("outputs_skipped", "ComfyUI skipped some outputs, whose nodes are invalid or blocked"),
+    ("file_not_returned", "a workflow's node listed no file; what it saved is only on the server"),
     ("warnings_omitted", "there were more warnings than a job stores"),
 ];
 

@@ -25,6 +25,7 @@ const summaries = new Map(
     pool_field_ignored: "已忽略池不支持的字段",
     pool_size_changed: "服务器返回的尺寸与请求的不同",
     outputs_skipped: "ComfyUI 跳过了工作流的部分输出",
+    file_not_returned: "工作流的某个节点未返回文件，其保存的内容仅在服务器上",
     warnings_omitted: "其余警告已省略",
   }),
 );

@@ -37,6 +37,8 @@ pub(super) struct Prompt {
     /// The files that must be uploaded to the worker's folder.
     pub(super) inputs: BTreeSet<InputName>,
     pub(super) classes: Classes,
+    /// The nodes that are to run with a `filename_prefix`, and so write to the prompt's folder.
+    pub(super) savers: Vec<String>,
 }
 
 impl Prompt {
@@ -48,7 +50,7 @@ impl Prompt {
     ) -> Result<Prompt, WorkError> {
         let mut request = Request::parse(stored).map_err(refused)?;
         let (id, inputs) = (random_id(), request.graph.input_files());
-        let (mut classes, mut changes) = (Classes::new(), Vec::new());
+        let (mut classes, mut changes, mut savers) = (Classes::new(), Vec::new(), Vec::new());
         for node in request.graph.nodes() {
             classes.insert(node.id.clone(), node.class_type.clone());
             let prefix = node.inputs.get(PREFIX_INPUT);
@@ -56,6 +58,7 @@ impl Prompt {
                 let refusal = |why| refused(format!("{}: {why}", node_name(&node.id, &classes)));
                 let prefix = prefix_in(&folder(&id), prefix).map_err(refusal)?;
                 changes.push((node.id.clone(), PREFIX_INPUT, prefix));
+                savers.push(node.id.clone());
             } else if writers.contains(&node.class_type) {
                 changes.push((node.id.clone(), UNIQUE_INPUT, id.clone()));
             }
@@ -66,11 +69,15 @@ impl Prompt {
         for (node, input, value) in changes {
             request.graph.inputs_mut(&node).expect("it is a node").insert(input, raw(&value));
         }
+        if let Some(targets) = &request.partial_execution_targets {
+            let targets = BTreeSet::from_iter(targets);
+            savers.retain(|node| targets.contains(node));
+        }
         let client_id = format!("{}{id}", client_prefix(worker));
         // Without a `client_id`, the history can lack the outputs of cached nodes.
         request.client_id = Some(client_id.clone());
         request.prompt_id = Some(id.clone());
-        Ok(Prompt { id, client_id, body: request.to_bytes(), inputs, classes })
+        Ok(Prompt { id, client_id, body: request.to_bytes(), inputs, classes, savers })
     }
 }
 

@@ -92,7 +92,7 @@ impl Run<'_> {
             let mut prompt = made.await?;
             memory.prompts.insert(prompt.id.clone());
             self.upload(&prompt, inputs).await?;
-            let (entry, warnings) = self.execute(&mut prompt, memory).await?;
+            let (entry, mut warnings) = self.execute(&mut prompt, memory).await?;
             let classes = prompt.classes.clone();
             let read = compute(entry.size(), move || (entry.manifest(&classes), entry));
             let (manifest, entry) = read.await;
@@ -101,7 +101,15 @@ impl Run<'_> {
                 memory.writers.extend(prompt.classes.get(entry.source(file)).cloned());
             }
             match entry.cached_source(&manifest) {
-                None => return self.fetch(manifest, &prompt, warnings).await,
+                None => {
+                    // A skipped node has written nothing, and has its own warning.
+                    let unreturned = file_not_returned(&prompt, &entry, &manifest);
+                    memory.kept.extend(unreturned.is_some().then(|| prompt.id.clone()));
+                    if warnings.is_empty() {
+                        warnings.extend(unreturned);
+                    }
+                    return self.fetch(manifest, &prompt, warnings).await;
+                }
                 // The server has run its class before this process began. Now it is known.
                 Some(_) if !is_repeated => is_repeated = true,
                 Some(id) => {
@@ -243,6 +251,22 @@ impl Run<'_> {
         };
         Ok(contents.into_iter().zip(0..).map(output).collect())
     }
+}
+
+/// Warns of a node that saves files without listing them, as those for models and 3D scenes do.
+fn file_not_returned(prompt: &Prompt, entry: &Entry, manifest: &Manifest) -> Option<Warning> {
+    let is_listed = |node: &str| manifest.files.iter().any(|file| entry.source(file) == node);
+    let node = prompt.savers.iter().find(|node| !is_listed(node))?;
+    Some(Warning {
+        code: "file_not_returned".to_owned(),
+        field: "workflow".to_owned(),
+        message: format!(
+            "{} returned no file, so the result lacks what it may have saved; look in output/{} on \
+             the server within a day",
+            node_name(node, &prompt.classes),
+            folder(&prompt.id)
+        ),
+    })
 }
 
 /// Converts the response to `GET /view`, for a result that has capacity for `bytes_left`.

@@ -44,6 +44,26 @@ async fn a_result_has_the_files_and_their_names_and_leaves_nothing_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_saver_that_returns_no_file_causes_a_warning_and_keeps_its_folder() {
+    let Some(server) = ComfyUi::start(Options::default()) else { return };
+    let directory = server.directory().to_owned();
+    let worker = Worker::ready(PoolSettings { directory, ..settings(&server) }).await;
+    // Like `VAESave`, node 8 has a prefix and lists no file. Node 9 fills the folder in its place.
+    let mut graph = graphs::plain(1);
+    graph["7"] = graphs::text("a")["1"].take();
+    let inputs = json!({"source": ["7", 0], "filename_prefix": "vae/merged"});
+    graph["8"] = json!({"class_type": "PreviewAny", "inputs": inputs});
+    let warning = worker.run(&graph).await.expect("a result")[0].warnings.remove(0);
+    assert_eq!(warning.code, "file_not_returned");
+    assert!(warning.message.starts_with("node 8 (PreviewAny)"), "{warning:?}");
+
+    // An attempt begins only after the clean-up of the one before it.
+    assert!(worker.run(&graphs::plain(2)).await.expect("a result")[0].warnings.is_empty());
+    let folder = warning.message.split(' ').find(|word| word.starts_with("output/"));
+    assert_eq!(count_files(&server.directory().join(folder.expect("it is named"))), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_repeated_workflow_never_gets_a_file_from_the_servers_cache() {
     let Some(server) = ComfyUi::start(Options::default()) else { return };
     let worker = Worker::ready(settings(&server)).await;
