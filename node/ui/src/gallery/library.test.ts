@@ -109,6 +109,13 @@ it("a search reaches the last page of the kept jobs", async () => {
   expect(shown(await open("kept", 0, "fOX"))).toEqual(["1"]);
 });
 
+it("a search finds a kept workflow by its summary", async () => {
+  const urls = { request_url: "/workflow", manifest_url: null };
+  const workflow = { nodes: 2, summary: "A Fox", inputs: [], client_id: "", ...urls };
+  kept = [finishedJob(1, { archive: "archived", prompt: "", pool: "studio", workflow })];
+  expect(shown(await open("kept", 0, "fox"))).toEqual(["1"]);
+});
+
 it("a bucket that does not respond does not delay the other images", async () => {
   vi.mocked(listKept).mockReturnValue(new Promise(() => {}));
   const library = new Library("all", "", signal(true));

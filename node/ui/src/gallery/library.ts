@@ -110,8 +110,9 @@ export class Library {
     const found = live.filter(({ job }) => captionOf(job).toLowerCase().includes(search));
     const latest = new Map(found.map((entry) => [entry.job.id, entry]));
     for (const entry of [...this.purged.value, ...this.kept.entries.value]) {
-      const { id, prompt, finished_ms } = entry.job;
-      const isListed = finished_ms >= oldestMs && prompt.toLowerCase().includes(search);
+      const { id, finished_ms } = entry.job;
+      const isListed =
+        finished_ms >= oldestMs && captionOf(entry.job).toLowerCase().includes(search);
       if (isListed && entry.readAt >= (latest.get(id)?.readAt ?? 0)) latest.set(id, entry);
     }
     const shown = [...latest.values()].filter(({ job }) => this.view === "all" || isKept(job));
