@@ -6,6 +6,7 @@ use atelier_state::Digest;
 use atelier_state::pools::Protocol;
 use bytes::Bytes;
 use prost::Message;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -48,6 +49,8 @@ pub fn images_of(kind: &str, parameters: &[u8]) -> Option<wire::PoolImages> {
 pub(crate) fn inputs_of(kind: &str, parameters: &[u8]) -> Vec<Digest> {
     if let Some(workflow) = workflow_of(kind, parameters) {
         let files = workflow.inputs.iter().filter_map(|name| name.split('-').next());
+        // One file may have several names.
+        let files = BTreeSet::from_iter(files);
         return [&*workflow.request].into_iter().chain(files).flat_map(str::parse).collect();
     }
     let image = images_of(kind, parameters).and_then(|it| it.image);

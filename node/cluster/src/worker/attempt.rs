@@ -355,11 +355,14 @@ async fn away(parts: &AttemptParts) {
 /// # Errors
 /// No reachable node has one. Its holder may be back for the next attempt.
 async fn pictures(parts: &AttemptParts, assignment: &Assignment) -> Result<Inputs, WorkError> {
-    let what = if is_of_pool(assignment) { "an input" } else { "an input image" };
+    let missing = |error| match is_of_pool(assignment) {
+        true => format!("cannot fetch an input: {error}"),
+        false => format!("cannot fetch an input image: {error}"),
+    };
     let fetch = |digest: Digest| async move {
         match parts.leases.fetch_image((assignment.job, assignment.token), digest).await {
             Ok(bytes) => Ok((digest, bytes)),
-            Err(error) => Err(WorkError::storage(format!("cannot fetch {what}: {error}"))),
+            Err(error) => Err(WorkError::storage(missing(error))),
         }
     };
     let digests = pictures_of(&assignment.kind, &assignment.parameters);

@@ -63,9 +63,10 @@ impl State {
         self.check_worker_key(key).map_err(|refusal| Refusal::Invalid(refusal.to_string()))?;
         if !self.fleet.keys.contains_key(&key.id) {
             Arc::make_mut(&mut self.fleet).keys.insert(key.id, Arc::new(key.clone()));
-            let scope = key.pool.as_ref().map(|pool| format!(" for pool {pool}"));
-            let scope = scope.unwrap_or_default();
-            let act = format!("create key {} with role worker{scope}", key.name);
+            let mut act = format!("create key {} with role worker", key.name);
+            if let Some(pool) = &key.pool {
+                act = format!("{act} for pool {pool}");
+            }
             self.note_act(TrailRecord { index, act, author: author.clone() });
         }
         Ok(Reply::Done)
