@@ -17,10 +17,14 @@ const VALUES_MAX: usize = 1_000_000;
 /// Problems that an error lists.
 const LISTED_MAX: usize = 4;
 const INSTALL: &str = "install what is missing on a server of the pool, or correct the workflow";
+const UPLOAD: &str = "if it is an input file, upload it with --input, or put the name that the \
+                      upload returned into the graph; otherwise";
 
 /// One error of a node. Those that another server may not have come first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Problem {
+    /// The node's own check failed, which usually means that an input file is missing.
+    Rejected(String),
     Missing(String),
     Invalid(String),
 }
@@ -37,6 +41,11 @@ pub(super) fn judge(
     let problems = problems(&reply["node_errors"], classes);
     let listed = list(&problems);
     match status {
+        StatusCode::OK | StatusCode::BAD_REQUEST
+            if matches!(problems.first(), Some(Problem::Rejected(_))) =>
+        {
+            Err(WorkError::declined(format!("{listed}; {UPLOAD} {INSTALL}")))
+        }
         StatusCode::OK | StatusCode::BAD_REQUEST
             if matches!(problems.first(), Some(Problem::Missing(_))) =>
         {
@@ -107,7 +116,7 @@ fn problems(node_errors: &Value, classes: &Classes) -> BTreeSet<Problem> {
                 }
                 "custom_validation_failed" => {
                     let details = excerpt(error["details"].as_str().unwrap_or_default());
-                    Problem::Missing(format!("{name}: {details}"))
+                    Problem::Rejected(format!("{name}: {details}"))
                 }
                 _ => Problem::Invalid(format!("{name}: {}", describe(error))),
             });
@@ -122,7 +131,9 @@ fn describe(error: &Value) -> String {
 }
 
 fn list(problems: &BTreeSet<Problem>) -> String {
-    let texts = problems.iter().map(|(Problem::Missing(it) | Problem::Invalid(it))| it.as_str());
+    let texts = problems.iter().map(|problem| match problem {
+        Problem::Rejected(text) | Problem::Missing(text) | Problem::Invalid(text) => text.as_str(),
+    });
     let listed = texts.take(LISTED_MAX).collect::<Vec<_>>().join("; ");
     match problems.len().saturating_sub(LISTED_MAX) {
         0 => listed,

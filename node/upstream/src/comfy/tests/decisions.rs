@@ -50,6 +50,8 @@ fn of_the_recorded_responses_only_what_another_server_may_have_is_declined() {
         };
         let verdict = verdict(status.expect("a status") as u16, reply.as_bytes());
         assert!(verdict.starts_with(expected) && !verdict.contains("toy."), "{verdict}: {line}");
+        let is_about_a_file = reply.contains("custom_validation_failed");
+        assert_eq!(verdict.contains("upload it"), is_about_a_file, "{verdict}");
         seen.insert(expected);
     }
     assert!(seen.is_superset(&["decline", "fail", "refuse", "run"].into()), "{seen:?}");
