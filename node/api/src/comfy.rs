@@ -16,6 +16,7 @@ mod prompt_id;
 mod replay;
 mod settled;
 mod union;
+mod uploads;
 
 pub use catalog::Catalog;
 pub use control::Chosen;
@@ -41,6 +42,7 @@ pub(crate) struct Memory {
     catalogs: catalog::Catalogs,
     entries: entries::Entries,
     delivered: replay::Delivered,
+    renamed: uploads::Renamed,
     settled: settled::Settled,
 }
 

@@ -31,7 +31,7 @@ impl Gateway {
     ///
     /// # Errors
     /// As [`Gateway::submit_workflow`]; ALREADY_EXISTS if the id is another prompt's, or was that
-    /// of a deleted one.
+    /// of a deleted one; INVALID_ARGUMENT if the graph names an upload by its original name.
     pub async fn submit_prompt(
         &self,
         context: &RequestContext,
@@ -42,6 +42,9 @@ impl Gateway {
         self.comfy.settled.start(self);
         let chosen = request.prompt_id.clone();
         let job = self.job_for(context, chosen.as_deref(), key)?;
+        let is_retry = self.view().state.job(crate::convert::job_id(&job.job_id)?).is_some();
+        let request =
+            if is_retry { request } else { self.check_upload_names(context, request).await? };
         let submitted = self.submit_workflow(context, job, pool, request).await;
         let reply = submitted.map_err(|status| match (&chosen, status.code()) {
             (Some(id), Code::AlreadyExists) => {

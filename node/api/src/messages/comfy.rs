@@ -18,6 +18,9 @@ crate::message_catalog! {
     pub(crate) comfy_file_not_found(name) =
         "no file is called \"{name}\"; use a name from /history or /upload/image. Files are \
          deleted with their job";
+    pub(crate) upload_name_ignored(original, name) =
+        "the workflow names \"{original}\", but that upload is called {name}; put the name that \
+         /upload/image returns into the workflow";
     pub(crate) socket_follows_too_many(limit) =
         "this node, which follows at most {limit} jobs for its clients, can follow no more for \
          this one; poll /history instead, or use another node";

@@ -58,6 +58,6 @@ async fn upload(State(http): State<HttpState>, place: Place, request: Request) -
     let context = call.context();
     http.gateway.comfy_pool(&context, &place.pool).await?;
     let content = parts.picture("image")?.ok_or_else(|| invalid("image", "a file"))?;
-    let input = http.gateway.put_input(&context, "", &parts.image_file_name, content).await?;
+    let input = http.gateway.put_prompt_input(&context, &parts.image_file_name, content).await?;
     Ok(ok(&json!({ "name": input.name, "subfolder": "", "type": "input" })))
 }

@@ -424,6 +424,29 @@ async fn files_are_for_their_tenant_and_never_active_content() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_prompt_with_the_original_name_of_an_upload_is_refused() {
+    let door = shared_studio();
+    let uploaded = door.send(by(ADA, upload("/upload/image", "logo.svg", SVG))).await.json();
+    let name = text(&uploaded["name"]);
+    let loading = |image: &str| {
+        let mut body = prompt(1);
+        body["prompt"]["1"]["inputs"]["image"] = json!(image);
+        body
+    };
+    for image in ["logo.svg", "mine/logo.svg [input]"] {
+        let told = door.send(by(ADA, post("/prompt", &loading(image)))).await;
+        assert_eq!(refusal(&told).0, 400, "{image}");
+        assert!(text(&told.json()["error"]["message"]).contains(&name));
+    }
+    assert_eq!(door.jobs(), 0);
+
+    let mut captioned = loading(&name);
+    captioned["prompt"]["1"]["inputs"]["caption"] = json!("logo.svg");
+    door.accepted(by(ADA, post("/prompt", &captioned))).await;
+    door.accepted(by(BOB, post("/prompt", &loading("logo.svg")))).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_catalog_is_served_and_an_unknown_class_is_refused() {
     let door = studio();
     assert_eq!(door.get("/system_stats").await.json()["devices"], json!([]));

@@ -93,6 +93,8 @@ export const http: Record<string, string> = {
     "此路由用于打开 WebSocket（{reason}）；代理必须转发 Upgrade 和 Connection 请求头",
   comfy_file_not_found:
     "没有名为“{name}”的文件；请使用 /history 或 /upload/image 返回的名称。文件会随任务一起删除",
+  upload_name_ignored:
+    "工作流使用了名称“{original}”，但该上传文件的名称是 {name}；请在工作流中使用 /upload/image 返回的名称",
   prompt_id_invalid: "prompt_id 应为 1 到 {max} 字节；请发送 UUID，或省略它",
   prompt_id_taken: "prompt_id {id} 已用于其他工作流、client_id 或池；请发送新的 ID，或省略它",
   prompt_id_deleted: "请求 {id} 此前已被接受，现已删除；请发送新的 prompt_id，或省略它",
