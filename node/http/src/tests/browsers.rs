@@ -95,7 +95,8 @@ async fn every_generated_url_has_the_path_prefix() {
 #[tokio::test(start_paused = true)]
 async fn a_conversion_that_the_client_has_decodes_nothing() {
     let door = door();
-    let digest = door.gateway.artifact_store().put("not decodable".into()).await.expect("stored");
+    let damaged = b"\x89PNG\r\n\x1a\n, and not decodable".to_vec();
+    let digest = door.gateway.artifact_store().put(damaged.into()).await.expect("stored");
     for query in ["thumbnail=64", "format=jpeg"] {
         let path = format!("/api/v1/artifacts/{digest}?{query}");
         assert!(!door.get(&path).await.status.is_success());

@@ -199,7 +199,8 @@ async fn a_client_that_reconnects_gets_the_end_that_it_missed_and_no_older_one()
     assert_eq!(client.close_code().await, None, "the connection is cut");
     door.succeed(door.start(job)).await;
 
-    let server = door.other_node().await.listen().await;
+    let other = door.other_node().await;
+    let server = other.listen().await;
     let mut client = server.connect(ME).await;
     assert_eq!(client.until_end_of(&id).await, ["executed", "execution_success"]);
 }
