@@ -4,6 +4,7 @@
 
 use super::{Answer, Place, any_object, invalid, render};
 use crate::error::Problem;
+use crate::fields::Fields;
 use crate::headers::{put, tell_replayed};
 use crate::query::Query;
 use crate::request::{BODY_BYTES_MAX, HttpRequest};
@@ -16,7 +17,7 @@ use atelier_http_core::csrf;
 use atelier_workflow::REQUEST_BYTES_MAX;
 use axum::extract::{Request, State};
 use axum::response::Response;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 pub(super) fn routes() -> Vec<Route> {
     let done = |route: Route| route.response("2XX", "Success, without a body", None);
@@ -112,7 +113,7 @@ async fn delete(State(http): State<HttpState>, place: Place, request: Request) -
 
 async fn interrupt(State(http): State<HttpState>, place: Place, request: Request) -> Answer {
     let (call, mut body) = read_object(&http, request).await?;
-    let id = match body.remove("prompt_id").unwrap_or_default() {
+    let id = match body.take("prompt_id").unwrap_or_default() {
         Value::Null => None,
         Value::String(id) => Some(id).filter(|id| !id.is_empty()),
         _ => return Err(invalid("prompt_id", "a string").into()),
@@ -122,17 +123,13 @@ async fn interrupt(State(http): State<HttpState>, place: Place, request: Request
 }
 
 /// Reads a JSON object. An empty body counts as one.
-async fn read_object(
-    http: &HttpState,
-    request: Request,
-) -> Result<(HttpRequest, Map<String, Value>), Problem> {
+async fn read_object(http: &HttpState, request: Request) -> Result<(HttpRequest, Fields), Problem> {
     let (call, body) = HttpRequest::read_without_images(http, request, BODY_BYTES_MAX).await?;
-    let json = if body.trim_ascii().is_empty() { &b"{}"[..] } else { &body[..] };
-    Ok((call, serde_json::from_slice(json).map_err(|_| invalid("body", "a JSON object"))?))
+    Ok((call, Fields::read(&body)?))
 }
 
-fn chosen(mut body: Map<String, Value>) -> Result<Chosen, Problem> {
-    let mut field = |name: &str| body.remove(name).unwrap_or_default();
+fn chosen(mut body: Fields) -> Result<Chosen, Problem> {
+    let mut field = |name: &str| body.take(name).unwrap_or_default();
     let clear: Option<bool> =
         serde_json::from_value(field("clear")).map_err(|_| invalid("clear", "true or false"))?;
     let ids: Option<Vec<String>> = serde_json::from_value(field("delete"))
