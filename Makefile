@@ -167,6 +167,9 @@ resume: tools ## Kill workers at random steps; plain, multistep, controlled and 
 pool-kills: setup ## Kill ComfyUI servers, their workers and the leader; every workflow must have one result: make pool-kills WORKFLOWS=200
 	@$(SUITE) pools::crashes::two_hundred -- --nocapture
 
+webhook-kills: setup ## Kill the leader ten times while a receiver fails; all 500 webhooks must arrive and verify.
+	@$(SUITE) production::webhooks::five_hundred -- --nocapture
+
 soak: tools ## Cancel jobs at random times and check for leaks: make soak CANCELS=1000
 	@CANCELS="$(CANCELS)" $(SUITE) cancel:: -- --nocapture
 

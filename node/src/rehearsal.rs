@@ -1,7 +1,7 @@
 //! Starts a private node from a restored backup, and checks that it serves.
 //!
 //! The node has loopback ports, a token and a key of its own, and no peers, object storage, backup
-//! directory or upstream. It therefore cannot reach anything of the live cluster.
+//! directory, upstream or webhooks. It therefore cannot reach the live cluster or its applications.
 
 use std::fmt;
 use std::fs::File;
@@ -55,10 +55,13 @@ pub(crate) struct Outcome {
 }
 
 impl Rehearsal {
-    /// Replaces the backup's keys, and takes only the engine settings from `live`.
+    /// Replaces the backup's keys, drops its webhooks, and takes only the engine settings from `live`.
     pub(crate) fn new(backup: &mut Backup, live: &Config, directory: &Path) -> Result<Rehearsal> {
         let entropy = SystemEntropy::open().context("cannot open /dev/urandom")?;
         let key = replace_keys(backup, true, &entropy, SystemClock::new().wall_ms())?;
+        let mut snapshot = backup.state.to_snapshot();
+        snapshot.webhooks.clear();
+        backup.state = atelier_state::State::from_snapshot(snapshot)?;
         let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no free port");
         let (ports, mut token) = ([bind()?, bind()?], [0; 16]);
         entropy.fill(&mut token);

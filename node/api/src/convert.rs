@@ -8,6 +8,7 @@ mod pools;
 mod queue;
 mod served;
 mod settings;
+mod webhooks;
 
 pub(super) use list::list_jobs;
 pub(super) use pools::{pool, pools};
@@ -15,6 +16,7 @@ pub(super) use queue::{
     batch_accepted, batch_refused, check_batch, purge, queue_stats, retried, retry,
 };
 pub(super) use settings::{WantedSettings, labels, settings, settings_history, trail};
+pub(super) use webhooks::with_webhook;
 
 use crate::members::Roster;
 use crate::messages::{Message, describe_fault, first_faults, invalid_request};
@@ -29,6 +31,7 @@ use atelier_proto::metadata::EPHEMERAL_LABEL;
 use atelier_proto::peer::v1::WorkerStatus;
 use atelier_state::limits::{NAME_BYTES_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, TEXT_BYTES_MAX};
 use atelier_state::pools::Protocol;
+use atelier_state::webhooks::Target;
 use atelier_state::{
     Archive, ArtifactRef, Attempt, CancelCause, Digest, Job, JobId, NodeId, Phase, State, Submit,
     Warning, warning,
@@ -85,6 +88,7 @@ pub(crate) struct Stamp {
 pub(crate) struct NewJob {
     id: Option<JobId>,
     deadline_s: u32,
+    pub(crate) webhook: Option<Target>,
     /// The rest of the command, as far as the request decides it.
     submit: Submit,
 }
@@ -164,7 +168,11 @@ fn job_options(request: wire::SubmitRequest, context: &RequestContext) -> (NewJo
         keep: request.keep,
         ..Submit::new(JobId(0), "", Bytes::new())
     };
-    (NewJob { id, deadline_s: request.deadline_s, submit }, faults)
+    let webhook = Some(&request.webhook).filter(|url| !url.is_empty()).and_then(|url| {
+        let url = webhooks::normalize_url("webhook", url).map_err(|it| faults.push(it)).ok()?;
+        Some(Target::new(url, context.principal.identity.key().map(|key| key.id)))
+    });
+    (NewJob { id, deadline_s: request.deadline_s, webhook, submit }, faults)
 }
 
 impl NewJob {
@@ -178,9 +186,9 @@ impl NewJob {
         NewJob { submit: Submit { kind, parameters, queue, ..self.submit }, ..self }
     }
 
-    /// Makes the command that accepts it.
+    /// Makes the command that accepts it, without its webhook.
     pub(crate) fn stamped(self, stamp: Stamp) -> Submit {
-        let NewJob { id, deadline_s, submit } = self;
+        let NewJob { id, deadline_s, submit, .. } = self;
         let deadline_s = or_default(u64::from(deadline_s), stamp.deadline_s);
         Submit {
             job: id.unwrap_or(stamp.job),
@@ -321,6 +329,9 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
         workflow: pools::workflow(job),
         path: served::path(job),
         waiting_reason: String::new(),
+        webhook: String::new(),
+        webhook_state: String::new(),
+        webhook_error: String::new(),
         archive: i32::from(match job.archive {
             Archive::NotKept => wire::ArchiveState::Unspecified,
             Archive::Pending => wire::ArchiveState::Pending,
@@ -343,7 +354,8 @@ pub(crate) fn job_in(state: &State, found: &Job, position: u64) -> wire::Job {
         _ => "",
     };
     let (waiting_reason, engine_ms) = (reason.to_owned(), state.engine_ms(found.id()));
-    wire::Job { waiting_reason, engine_ms, ..with_defaults(state, job(found, position)) }
+    let job = with_webhook(state, found, with_defaults(state, job(found, position)));
+    wire::Job { waiting_reason, engine_ms, ..job }
 }
 
 /// Fills in the size and steps that a job left to the model that runs or ran it.

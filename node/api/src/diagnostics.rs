@@ -11,6 +11,7 @@ mod cluster;
 mod shared;
 mod shared_config;
 mod versions;
+pub(crate) mod webhooks;
 
 pub(crate) use shared::SharedExamination;
 pub use shared_config::SharedConfig;
@@ -99,7 +100,11 @@ impl Gateway {
         .await
     }
 
-    async fn within<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn within<T>(
+        &self,
+        limit: Duration,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
         tokio::select! {
             biased;
             done = work => Some(done),
@@ -130,6 +135,7 @@ impl Gateway {
         findings.extend(self.check_certificates(&status).into_iter().chain(backups));
         let (state, now_ms) = (self.view().state, self.parts.clock.wall_ms());
         findings.extend(archive::check(&state, self.parts.archive.as_deref(), now_ms));
+        findings.extend(webhooks::check(&state, now_ms).filter(|_| status.is_leader));
         findings.push(drawing(&engines));
         findings
             .extend(device(&engines, self.parts.metrics.cards().len()).into_iter().chain(model));

@@ -5,17 +5,21 @@
 //! the job, so that the client can ask again under the same id.
 
 use super::convert::Invalid;
+use crate::messages::webhooks;
 use crate::messages::{Message, Messages, errors, pools, status_text};
 use atelier_artifacts::FetchError;
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_ports::members::MembersError;
 use atelier_proto::metadata::{BOUND, LEADER, RETRY_AFTER, STORAGE};
 use atelier_state::Refusal;
-use atelier_state::limits::{NODES_MAX, POOLS_MAX, REGISTERED_LORAS_MAX, VERSIONS_MAX};
+use atelier_state::limits::{
+    NODES_MAX, POOLS_MAX, REGISTERED_LORAS_MAX, VERSIONS_MAX, WEBHOOKS_PENDING_MAX,
+};
 use atelier_state::pools::PoolRefusal;
 use atelier_state::registry::RegistryRefusal;
 use atelier_state::stars::StarLimit;
 use atelier_state::usage::KeyLimit;
+use atelier_state::webhooks::WebhookRefusal;
 use std::sync::Arc;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
@@ -68,6 +72,8 @@ impl From<Invalid> for Status {
 pub(crate) fn refused(refusal: &Refusal) -> Status {
     let (code, retry_after_s) = match refusal {
         Refusal::Invalid(_) => (Code::InvalidArgument, None),
+        Refusal::Webhook(WebhookRefusal::NotAllowed) => (Code::InvalidArgument, None),
+        Refusal::Webhook(_) => (Code::ResourceExhausted, Some(RETRY_FULL_S)),
         Refusal::QueueFull(_) | Refusal::TenantsFull(_) | Refusal::TenantFull(_) => {
             (Code::ResourceExhausted, Some(RETRY_FULL_S))
         }
@@ -95,7 +101,8 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
     let mut status = status(code, describe(refusal), None, retry_after_s);
     let bound = match refusal {
         Refusal::QueueFull(_) | Refusal::TenantsFull(_) => "queue",
-        Refusal::TenantFull(_) => "tenant",
+        Refusal::Webhook(WebhookRefusal::ClusterFull) => "queue",
+        Refusal::TenantFull(_) | Refusal::Webhook(WebhookRefusal::TenantFull) => "tenant",
         Refusal::KeyLimitReached { .. } => "key",
         _ => return status,
     };
@@ -121,6 +128,9 @@ fn describe(refusal: &Refusal) -> Messages {
         Refusal::TenantFull(limit) => errors::tenant_full(limit),
         Refusal::ArchiveFull(limit) => errors::archive_backlog_full(limit),
         &Refusal::StarsFull(limit, value) => stars_full(limit, value),
+        Refusal::Webhook(WebhookRefusal::NotAllowed) => webhooks::webhook_not_allowed(),
+        Refusal::Webhook(WebhookRefusal::TenantFull) => webhooks::tenant_webhooks_full(),
+        Refusal::Webhook(_) => webhooks::cluster_webhooks_full(WEBHOOKS_PENDING_MAX),
         Refusal::RosterFull => errors::too_many_nodes(NODES_MAX),
         Refusal::IdempotencyConflict(job) => errors::idempotency_conflict(job),
         Refusal::UnknownJob => errors::job_unknown(),

@@ -17,7 +17,7 @@ use super::limits::fair_semaphore::{Share, Shares, caller};
 use super::{Gateway, RequestContext, tenant_for};
 use crate::messages::{Message, errors};
 use atelier_artifacts::ARTIFACT_BYTES_MAX;
-use atelier_imaging::{self as imaging, INPUT_PIXELS_MAX, INPUT_SIDE_MAX, INPUT_SIDE_MIN};
+use atelier_imaging::{self as imaging, INPUT_PIXELS_MAX, INPUT_SIDE_MAX, INPUT_SIDE_MIN, label};
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
@@ -143,7 +143,8 @@ impl Gateway {
     pub async fn thumbnail(&self, image: Bytes, side_max: u32) -> Result<Bytes, Status> {
         const QUALITY: u8 = 85;
         self.rewritten(move || {
-            Ok(imaging::to_jpeg(&imaging::thumbnail(read(&image)?, side_max), QUALITY, None))
+            let small = imaging::thumbnail(read(&image)?, side_max);
+            Ok(label::carry(&image, imaging::to_jpeg(&small, QUALITY, None)))
         })
         .await
     }
@@ -153,7 +154,8 @@ impl Gateway {
     /// # Errors
     /// As [`Gateway::rewritten`].
     pub async fn as_png(&self, image: Bytes) -> Result<Bytes, Status> {
-        self.rewritten(move || Ok(imaging::normalize(&image, usize::MAX, None)?)).await
+        let work = move || Ok(label::carry(&image, imaging::normalize(&image, usize::MAX, None)?));
+        self.rewritten(work).await
     }
 
     async fn by<T: Send + 'static>(
@@ -251,6 +253,7 @@ impl Gateway {
     ///
     /// None where there is no preview, or one that is too small to be enlarged.
     pub async fn put_preview(&self, preview: Bytes, size: (u32, u32)) -> Option<Digest> {
+        let settings = self.view().state.settings().clone();
         let enlarged = move || {
             // Our own, and an eighth of the picture's size.
             let preview = image::load_from_memory(&preview)
@@ -258,7 +261,12 @@ impl Gateway {
                 .into_rgb8();
             // A size that was left to the model is not known here.
             let size = if size.0 == 0 || size.1 == 0 { preview.dimensions() } else { size };
-            Ok(imaging::to_png(&imaging::cover(&preview, size)))
+            let png = imaging::to_png(&imaging::cover(&preview, size));
+            // The client gets it in place of a result.
+            Ok(match settings.labels_generated() {
+                true => label::add(&png, settings.labels_producer()).unwrap_or(png),
+                false => png,
+            })
         };
         let png = self.beside(enlarged).await.ok()?;
         self.parts.artifacts.put(png).await.ok()

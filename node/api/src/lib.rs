@@ -44,6 +44,7 @@ mod settings;
 pub mod testing;
 pub mod traced;
 mod usage;
+pub mod webhooks;
 
 pub use auth::access::denied;
 pub use auth::join::JoinAuth;

@@ -12,6 +12,7 @@ mod parameters;
 pub(crate) mod pools;
 pub(crate) mod tenants;
 pub(crate) mod warnings;
+pub(crate) mod webhooks;
 
 pub use errors::{invalid_request, pool_needs_other_api, pool_runs_workflows};
 pub use excerpt::{FAULTS_MAX, excerpt, faults_omitted};

@@ -147,7 +147,7 @@ fn default_pool(state: &State) -> Result<&str, Status> {
 
 /// Returns the pool that a command is about, and the tenant of a job, for the text of a refusal.
 pub(crate) fn named_by(command: &Command) -> Option<(String, String)> {
-    match command {
+    match command.action() {
         Command::Submit(job) => Some((job.queue.as_deref()?.to_owned(), job.tenant.to_string())),
         Command::ChangePools(change) => match &**change {
             PoolChange::Add(name, ..) | PoolChange::Remove(name, _) => {

@@ -11,7 +11,7 @@ use crate::messages::errors;
 use atelier_ports::view::View;
 use atelier_proto::client::v1 as wire;
 use atelier_state::features;
-use atelier_state::settings::{SettingChange, level_of};
+use atelier_state::settings::{SettingChange, WEBHOOKS_ALLOW, level_of};
 use atelier_state::{Author, Command, NoteAct, Refusal, Reply, SetSettings, validate};
 use std::sync::atomic::{AtomicU64, Ordering};
 use tonic::{Code, Status};
@@ -145,12 +145,15 @@ impl Gateway {
         if !wanted.lists.is_empty() {
             // A list's changes follow from its present items.
             self.know_the_newest(context.deadline).await?;
-            needed = needed.max(features::POOLS);
+            needed = wanted.lists.keys().map(|key| level_of(key)).fold(needed, u32::max);
         }
         // An older node would stop at an entry that it cannot decode.
         if needed > features::SETTINGS.max(self.view().state.features()) {
             self.catch_up_briefly().await;
             level_needed(&self.view().state, needed, errors::setting_needs_level)?;
+        }
+        if wanted.lists.get(WEBHOOKS_ALLOW).is_some_and(|urls| !urls.is_empty()) {
+            self.webhook_signer()?;
         }
         if wanted.changes.iter().any(starts_keeping) {
             self.check_can_archive(&self.view().state)?;

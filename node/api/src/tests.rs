@@ -12,6 +12,7 @@ mod retries;
 mod served_queues;
 mod tenants;
 mod wait;
+mod webhooks;
 mod workers;
 mod workflows;
 

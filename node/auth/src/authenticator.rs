@@ -6,7 +6,7 @@
 
 use crate::anonymous::Tally;
 use crate::signed_url::Signer;
-use crate::{Credential, Identity, Permission, Rule};
+use crate::{Credential, Identity, Permission, Rule, WebhookSigner};
 use atelier_ports::Clock;
 use atelier_ports::view::View;
 use atelier_proto::credentials::{Fingerprint, node_credential};
@@ -51,6 +51,7 @@ struct Shared {
     node_credentials: Vec<blake3::Hash>,
     /// The first signs, and each verifies.
     signers: Vec<Signer>,
+    webhook_signer: Option<WebhookSigner>,
     /// When the state was last known to be current; `None` until that happens after the start.
     caught_up_at: Mutex<Option<Duration>>,
     started_empty: bool,
@@ -126,6 +127,7 @@ impl Authenticator {
             initial: admin_key.map(|key| Arc::new(Auth::closed_with(first_admin(key)))),
             node_credentials: credentials.flat_map(blake3::Hash::from_hex).collect(),
             signers: tokens().map(Signer::new).collect(),
+            webhook_signer: WebhookSigner::new(tokens()),
             caught_up_at: Mutex::new(is_trusted.then(|| clock.now())),
             started_empty,
             has_asked_peers: AtomicBool::new(false),
@@ -268,6 +270,11 @@ impl Authenticator {
     pub fn sign(&self, identity: &Identity, path: &str) -> String {
         let sign = |key: &Arc<ApiKey>| self.0.signers[0].sign(key, path, self.0.clock.wall_ms());
         identity.key().map(sign).unwrap_or_default()
+    }
+
+    /// Returns the signer of webhooks; `None` if this node has no cluster token.
+    pub fn webhook_signer(&self) -> Option<&WebhookSigner> {
+        self.0.webhook_signer.as_ref()
     }
 
     /// Resolves once an identity loses access: by revocation, expiry, or a lower anonymous level.

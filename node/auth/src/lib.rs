@@ -18,9 +18,11 @@ mod identity;
 mod legacy;
 mod rules;
 mod signed_url;
+mod webhooks;
 
 pub use authenticator::{Attempt, Authenticator, AuthenticatorParts, Denial};
 pub use credential::Credential;
 pub use identity::{Identity, Permission};
 pub use rules::Rule;
 pub use signed_url::Signature;
+pub use webhooks::WebhookSigner;

@@ -150,6 +150,8 @@ const HTTP: &[(&str, Permission)] = &[
     ("POST /api/v1/jobs/{id}/keep", Generate),
     ("DELETE /api/v1/jobs/{id}/keep", Generate),
     ("POST /api/v1/jobs/{id}/retry", Generate),
+    ("POST /api/v1/jobs/{id}/redeliver", Generate),
+    ("GET /api/v1/webhooks/secret", Generate),
     ("POST /api/v1/artifacts", Generate),
     ("POST /api/v1/artifacts/{digest}/edges", Generate),
     ("POST /api/v1/parameters", Generate),
@@ -288,6 +290,8 @@ const RPCS: &[(&str, Permission)] = &[
     ("/atelier.client.v1.Jobs/ListKeptJobs", Generate),
     // Its handler requires `Admin` of a caller without a tenant, and for another tenant's jobs.
     ("/atelier.client.v1.Jobs/DeleteJobs", Generate),
+    ("/atelier.client.v1.Jobs/GetWebhookSecret", Generate),
+    ("/atelier.client.v1.Jobs/RedeliverWebhook", Generate),
     ("/atelier.client.v1.Imports/ImportParameters", Generate),
     ("/atelier.client.v1.Pools/ListPools", Any),
     ("/atelier.client.v1.Pools/AddPool", Admin),

@@ -6,7 +6,7 @@
 use super::records::{author_from_proto, author_to_proto, change_from_proto, change_to_proto};
 use super::{
     COMMAND_FORMAT, DecodeError, array, auth, check_format, cluster, fleet, pools, regions,
-    registry,
+    registry, webhooks,
 };
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
@@ -151,6 +151,8 @@ fn level_14_to_proto(command: &Command) -> Kind {
         Command::Delete(jobs) => Kind::Delete(pb::DeleteAccepted {
             jobs: jobs.iter().copied().map(accepted_to_proto).collect(),
         }),
+        Command::WithWebhook(target, command) => webhooks::submit_to_proto(target, command),
+        Command::SetDelivery(set) => webhooks::set_to_proto(set),
         other => crate::without_encoding(other),
     }
 }
@@ -327,6 +329,8 @@ fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
         Kind::Delete(delete) => {
             Command::Delete(delete.jobs.iter().map(accepted_from_proto).collect::<Result<_, _>>()?)
         }
+        Kind::WithWebhook(outer) => webhooks::submit_from_proto(*outer)?,
+        Kind::SetDelivery(set) => webhooks::set_from_proto(&set)?,
         later => Command::pools(pools::change_from_proto(later)?),
     })
 }

@@ -27,6 +27,8 @@ pub fn part_to_proto(id: NodeId, part: &Part) -> pb::WorkerPart {
         target: part.target.map(|id| Bytes::copy_from_slice(&id.0)).unwrap_or_default(),
         allows_mixed: part.allows_mixed,
         may_add_model: part.may_add_model,
+        labels_generated: part.labels_generated,
+        labels_producer: part.labels_producer.as_deref().map(str::to_owned),
         defaults: part.defaults.iter().map(ToString::to_string).collect(),
     }
 }
@@ -51,6 +53,8 @@ pub fn part_from_proto(wire: pb::WorkerPart) -> Result<Part, DecodeError> {
     part.target = target.transpose()?.map(Digest);
     (part.allows_mixed, part.may_add_model) = (wire.allows_mixed, wire.may_add_model);
     part.defaults = wire.defaults.into_iter().map(Arc::from).collect();
+    part.labels_generated = wire.labels_generated;
+    part.labels_producer = wire.labels_producer.map(Arc::from);
     Ok(part)
 }
 

@@ -8,6 +8,7 @@ use atelier_proto::peer::v1::reply::Reply as Body;
 use atelier_state::pools::PoolRefusal;
 use atelier_state::stars::StarLimit;
 use atelier_state::usage::KeyLimit;
+use atelier_state::webhooks::WebhookRefusal;
 use atelier_state::{FencingToken, JobId, LogIndex, NodeId, Refusal, Reply, limits};
 
 /// What a full queue is full of, where that is not jobs. Earlier versions read over it, and would not know a kind of its own.
@@ -77,6 +78,7 @@ fn refusal_to_proto(refusal: &Refusal) -> pb::Refused {
         &Refusal::StarsFull(limit, number) => {
             pb::Refused { number, detail: limit.key().to_owned(), ..plain(Kind::StarsFull) }
         }
+        &Refusal::Webhook(it) => pb::Refused { number: it as u64, ..plain(Kind::Webhook) },
         Refusal::Paused => plain(Kind::Paused),
         Refusal::Draining => plain(Kind::Draining),
         Refusal::Unsupported(level) => {
@@ -133,6 +135,10 @@ fn refusal_from_proto(refused: pb::Refused) -> Result<Refusal, DecodeError> {
         Kind::StarsFull => {
             let limit = StarLimit::ALL.into_iter().find(|it| it.key() == refused.detail);
             Refusal::StarsFull(limit.ok_or_else(|| DecodeError::missing("refused.detail"))?, number)
+        }
+        Kind::Webhook => {
+            let known = WebhookRefusal::ALL.iter().find(|it| **it as u64 == number);
+            Refusal::Webhook(*known.ok_or_else(|| DecodeError::missing("refused.number"))?)
         }
         Kind::AccessRevoked => Refusal::AccessRevoked,
         Kind::Paused => Refusal::Paused,

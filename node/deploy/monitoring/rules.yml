@@ -433,6 +433,14 @@ groups:
           summary: 'A kept job has awaited archiving for {{ $value | humanizeDuration }}'
           action: '`atelier doctor` gives the cause. Repair the object storage; archiving then resumes by itself. At `archive.backlog_max`, new jobs to be kept are rejected.'
 
+      - alert: AtelierWebhooksStalled
+        expr: min by (job) (atelier_webhook_oldest_age_seconds) > 300
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'A webhook has been due for {{ $value | humanizeDuration }}'
+          action: '`atelier doctor` names the receiver and the cause. Repair the receiver; attempts continue for 24 hours, and `atelier webhook redeliver JOB` makes one at once.'
+
       - alert: AtelierStorageBackupFails
         # A follower reports 1 only if its own requests to the bucket fail.
         expr: atelier_storage_backup_failing == 1

@@ -262,6 +262,16 @@ tests:
         eval_time: 35m
         exp_samples: [{labels: '{job="atelier"}', value: 1}]
 
+  - name: stalled webhooks alert, but a short outage of a receiver does not
+    interval: 1m
+    input_series:
+      - {series: 'atelier_webhook_oldest_age_seconds{job="atelier", instance="a"}', values: '0+60x30'}
+      - {series: 'atelier_webhook_oldest_age_seconds{job="other", instance="a"}', values: '0+60x10 0+60x19'}
+    promql_expr_test:
+      - expr: 'count by (job) (ALERTS{alertname="AtelierWebhooksStalled", alertstate="firing"})'
+        eval_time: 20m
+        exp_samples: [{labels: '{job="atelier"}', value: 1}]
+
   - name: a bucket that keeps failing and an incomplete backup alert, but a short outage and a follower do not
     interval: 1m
     input_series:

@@ -18,6 +18,8 @@ pub const CERTIFICATE_WARN_DAYS: i64 = 14;
 pub const CERTIFICATE_FAIL_DAYS: i64 = 2;
 /// A longer wait for archiving is a warning, even if no attempt has failed.
 pub const ARCHIVE_WARN_S: u64 = 15 * 60;
+/// A webhook that has been due for longer is a warning.
+pub const WEBHOOK_WARN_S: u64 = 5 * 60;
 /// A longer round trip from a client is a warning: the node is not in the client's region.
 pub const ROUND_TRIP_WARN: Duration = Duration::from_millis(200);
 /// A standby with a smaller share of the primary's ready slots is a warning.
@@ -58,6 +60,7 @@ mod tests {
             [format!("{DRILL_DAYS_MAX} * 86400")]
         );
         assert_eq!(limits("(atelier_archive_oldest_age_seconds) >"), [ARCHIVE_WARN_S.to_string()]);
+        assert_eq!(limits("(atelier_webhook_oldest_age_seconds) >"), [WEBHOOK_WARN_S.to_string()]);
         assert_eq!(limits("_temperature_max_celsius) >"), [GPU_WARN_CELSIUS.to_string()]);
         assert_eq!(
             limits("atelier_certificate_expiry_timestamp_seconds - time() <"),

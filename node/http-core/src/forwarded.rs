@@ -170,6 +170,11 @@ pub fn public_path(path: &str) -> String {
     PREFIX.try_with(|prefix| format!("{prefix}{path}")).unwrap_or_else(|_| path.to_owned())
 }
 
+/// Makes a body outside of a request, with `base` before each [`public_path`].
+pub fn with_base<T>(base: &str, make: impl FnOnce() -> T) -> T {
+    PREFIX.sync_scope(base.into(), make)
+}
+
 /// Joins the prefixes of a chain of proxies. Returns `None` unless the result is a plain path.
 fn path_prefix(list: &str) -> Option<String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._~%@:+=".contains(c);

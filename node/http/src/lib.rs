@@ -28,6 +28,7 @@ mod regions;
 mod sse;
 mod usage;
 mod web_ui;
+mod webhook_sender;
 
 pub use access::authorize_grpc;
 pub use atelier_http_compat::Inference;
@@ -38,6 +39,7 @@ pub use atelier_http_core::{HttpState, TrustedProxies};
 pub use connections::{Bounds, Quiet, Seat, serve};
 #[doc(hidden)]
 pub use legacy::Front;
+pub use webhook_sender::deliver_webhooks;
 
 use atelier_api::limits::fair_semaphore::CALLER;
 use atelier_api::traced::traced;

@@ -4,6 +4,7 @@ mod images;
 mod imports;
 mod lists;
 pub(crate) mod responses;
+mod webhooks;
 mod workflows;
 
 use super::error::{Fault, Problem};
@@ -55,6 +56,8 @@ request_bodies! {
         /// A version's name, id or label. The job runs on that version, or is refused or cancelled.
         /// Or the name of an openai-images pool
         model_version: String,
+        /// Gets a signed POST when the job has ended. At most 512 bytes; see the setting webhooks.allow
+        webhook: String,
         /// Responds when the job has ended
         wait: bool = boolean().or(false),
     }
@@ -97,6 +100,7 @@ pub(super) fn job_routes() -> Vec<Route> {
         .chain(routes)
         .chain(images::routes())
         .chain(imports::routes())
+        .chain(webhooks::routes())
         .chain(workflows::routes())
         .collect()
 }
@@ -189,6 +193,7 @@ fn generate_request(http: &HttpState, sent: JobRequest, fields: &mut Fields) -> 
     image.steps = sent.steps.unwrap_or(0);
     job.job_id = sent.id.unwrap_or_default();
     job.tenant = sent.tenant.unwrap_or_default();
+    job.webhook = sent.webhook.unwrap_or_default();
     job.max_runtime_s = sent.max_runtime_s.unwrap_or(0);
     job.model_version = http.gateway.version_named(&sent.model_version.unwrap_or_default());
     request.guidance = sent.guidance.map(|scale| scale as f32);

@@ -18,6 +18,7 @@ mod regions;
 mod served;
 mod uploads;
 mod versions;
+mod webhooks;
 mod workers;
 
 use atelier_artifacts::Artifacts;
@@ -118,6 +119,7 @@ struct Scraped {
     versions: versions::Versions,
     regions: regions::Regions,
     archive: archive::Backlog,
+    webhooks: webhooks::Webhooks,
     backups: backups::BackupNotices,
     served: served::Served,
     pools: pools::Pools,
@@ -354,6 +356,7 @@ impl Metrics {
         scraped.versions.register(registry);
         scraped.regions.register(registry);
         scraped.archive.register(registry);
+        scraped.webhooks.register(registry);
         scraped.backups.register(registry);
         scraped.served.register(registry);
         scraped.pools.register(registry);
@@ -510,6 +513,7 @@ impl Metrics {
         self.scraped.versions.scrape(observed);
         self.scraped.regions.scrape(observed);
         self.scraped.archive.scrape(observed);
+        self.scraped.webhooks.scrape(observed);
         self.scraped.backups.scrape();
         self.scraped.served.scrape(observed);
         let is_stale = self.scraped.workers.is_stale(observed);

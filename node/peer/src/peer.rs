@@ -268,6 +268,7 @@ impl Peer {
             probes: Probes { health, view, metrics, clock, started: started.clone() },
         };
         let (servers, reporter) = serve::start(listeners, services)?;
+        loops.push(servers.start_webhooks(overrides.webhooks));
         let (metrics, engine) = (shared.metrics.clone(), outside.engine.clone());
         loops.push(observer::start(readiness.clone(), engine, metrics, reporter, started));
         loops.push(auditor::start(shared.log.view()));

@@ -37,6 +37,7 @@ mod registry;
 mod rollout;
 mod submit;
 mod usage;
+mod webhooks;
 mod workers;
 
 use crate::auth::Caller;
@@ -73,6 +74,8 @@ impl State {
     fn execute(&mut self, index: LogIndex, command: &Command) -> Result<Reply, Refusal> {
         match command {
             Command::Submit(submit) => self.submit(index, submit),
+            Command::WithWebhook(target, it) => self.submit_with_webhook(index, None, target, it),
+            Command::SetDelivery(set) => self.set_delivery(index, *set),
             Command::Assign(assign) => self.assign(index, assign),
             Command::Complete(complete) => self.complete(index, complete, Consumption::default()),
             Command::Metered(consumed, command) => match &**command {
@@ -120,6 +123,9 @@ impl State {
             Command::OnBehalfOf(caller, command) => match (caller, &**command) {
                 _ if !self.auth.admits(*caller) => Err(Refusal::AccessRevoked),
                 (Caller::Key(key), Command::Submit(it)) => self.submit_with_key(index, *key, it),
+                (Caller::Key(key), Command::WithWebhook(target, it)) => {
+                    self.submit_with_webhook(index, Some(*key), target, it)
+                }
                 _ => self.execute(index, command),
             },
         }
@@ -289,7 +295,7 @@ impl State {
     fn forget(&mut self, forget: &Forget) -> Reply {
         assert!(forget.jobs.len() <= limits::FORGET_JOBS_MAX);
         for job in &forget.jobs {
-            if self.job(*job).is_some_and(Job::can_be_purged) {
+            if self.job(*job).is_some_and(|job| self.can_purge(job)) {
                 let job = self.remove(*job);
                 if self.has_level_2() {
                     self.keys.remember(&job, self.features);

@@ -36,7 +36,7 @@ impl Job {
             == (other.id(), other.accepted, &other.submit.tenant)
     }
 
-    /// Whether `Forget` drops it.
+    /// Whether `Forget` drops it if it has no webhook; [`State::can_purge`] also knows that.
     pub fn can_be_purged(&self) -> bool {
         self.phase.is_terminal() && !self.awaits_archiving()
     }
@@ -68,9 +68,9 @@ impl State {
         if is_empty { 0 } else { self.backlog.len() }
     }
 
-    /// Counts the finished jobs that cannot be purged: the backlog or the stars.
+    /// Counts the finished jobs that cannot be purged: the backlog, stars and pending webhooks.
     pub fn protected_count(&self) -> usize {
-        self.backlog.len()
+        self.backlog.len() + self.webhooks.unkept
     }
 
     /// Whether an image is a job's result, and every job that has it as a result is archived.

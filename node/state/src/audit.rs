@@ -15,6 +15,7 @@ mod stars;
 mod step;
 #[cfg(test)]
 mod tests;
+mod webhooks;
 
 pub use step::check_step;
 
@@ -98,6 +99,7 @@ pub(crate) fn check_records(state: &State) -> Result<(), Violation> {
     }
     records::check(state)?;
     stars::check(state)?;
+    webhooks::check(state)?;
     registry::check(state)?;
     check_sequences(state)?;
     check_index_sizes(state)?;

@@ -20,6 +20,7 @@ use crate::state::State;
 use crate::trail::Author;
 use crate::usage::{Charge, Consumption};
 use crate::warning::{self, Warning};
+use crate::webhooks::{SetDelivery, Target};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -103,6 +104,10 @@ pub enum Command {
     /// Offers the slot of an image job that is about to end, so that its worker can get the next
     /// job in advance. Needs feature level 22.
     OfferSlot(JobId, FencingToken),
+    /// A `Submit` whose job has a webhook. From here on feature level 25.
+    WithWebhook(Target, Box<Command>),
+    /// Records how far a job's webhook has come.
+    SetDelivery(SetDelivery),
 }
 
 /// Its match is exhaustive, so a new command is added here, and the property tests then demand a
@@ -127,7 +132,7 @@ kinds! {
     Submit Assign Complete Fail Revoke Cancel Forget AllocateNode RegisterNode RemoveNode Release
     Expire ForgetKeys SetSettings SetNode RaiseFeatures Mark NoteAct ChangeRegistry ChangeRegions
     ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf Decline ChangeFleet Metered
-    Charge EndAttempt TooLarge SetArchiveOf Delete ChangePools OfferSlot
+    Charge EndAttempt TooLarge SetArchiveOf Delete ChangePools OfferSlot WithWebhook SetDelivery
 }
 
 /// Accepts a job.
@@ -239,7 +244,7 @@ pub struct Cancel {
 /// Drops terminal jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forget {
-    /// At most `FORGET_JOBS_MAX`; those that are not terminal or await archiving are left alone.
+    /// At most `FORGET_JOBS_MAX`; those that [`State::can_purge`] excludes are left alone.
     pub jobs: Vec<JobId>,
 }
 
@@ -442,10 +447,12 @@ impl Command {
         }
     }
 
-    /// Returns the command without its caller or its consumption.
+    /// Returns the command without its caller, its consumption or its webhook.
     pub fn action(&self) -> &Command {
         match self {
-            Command::OnBehalfOf(_, command) | Command::Metered(_, command) => command.action(),
+            Command::OnBehalfOf(_, command)
+            | Command::Metered(_, command)
+            | Command::WithWebhook(_, command) => command.action(),
             command => command,
         }
     }
@@ -458,6 +465,7 @@ impl Command {
             Command::OnBehalfOf(Caller::Worker(_), command) => {
                 command.features().max(features::WORKER_CLIENTS)
             }
+            Command::WithWebhook(..) | Command::SetDelivery(_) => features::WEBHOOKS,
             Command::OfferSlot(..) => features::SLOT_OFFERS,
             Command::ChangePools(_) => features::POOLS,
             Command::Submit(submit) if submit.pool().is_some() => features::POOLS,

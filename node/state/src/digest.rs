@@ -23,6 +23,7 @@ use crate::settings::{SettingChange, SettingValue, SettingsRecord};
 use crate::state::State;
 use crate::trail::{Author, TrailRecord};
 use crate::warning::Warning;
+use crate::webhooks::{Target, Webhook};
 
 /// At feature level 1: the encoding of the version before, with which such a cluster is shared.
 const DOMAIN_FIRST: &[u8] = b"atelier-state 1";
@@ -56,6 +57,7 @@ impl State {
         encoder.length(self.jobs.len());
         self.jobs.values().for_each(|job| encoder.job(job));
         self.encode_engine_times(&mut encoder);
+        self.encode_webhooks(&mut encoder);
         encoder.length(self.nodes.len());
         self.nodes.iter().for_each(|(id, node)| encoder.node(*id, node));
         if is_whole {
@@ -114,6 +116,22 @@ impl State {
             encoder.list(self.engine_times.iter(), |out, (job, engine_ms)| {
                 out.bytes(&job.to_bytes());
                 out.number(u64::from(*engine_ms));
+            });
+        }
+    }
+
+    fn encode_webhooks(&self, encoder: &mut Encoder) {
+        if encoder.level >= features::WEBHOOKS {
+            encoder.list(self.webhooks.records.iter(), |out, (job, webhook)| {
+                let Webhook { target: Target { url, key }, delivery, round, requested_ms, changed } =
+                    webhook;
+                out.bytes(&job.to_bytes());
+                out.text(url);
+                out.list(*key, Encoder::number);
+                out.list(delivery.to_numbers().map(u64::from), Encoder::number);
+                out.number(round.0);
+                out.number(*requested_ms);
+out.number(changed.0);
             });
         }
     }

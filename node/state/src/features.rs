@@ -55,5 +55,7 @@ pub const SLOT_OFFERS: u32 = 22;
 pub const FRAMING: u32 = 23;
 /// Stars, which protect a job's images from expiry.
 pub const STARS: u32 = 24;
+/// Webhooks, and labels in generated images.
+pub const WEBHOOKS: u32 = 25;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
-pub const LATEST: u32 = STARS;
+pub const LATEST: u32 = WEBHOOKS;

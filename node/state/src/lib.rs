@@ -67,6 +67,7 @@ pub mod trail;
 pub mod usage;
 pub mod validate;
 pub mod warning;
+pub mod webhooks;
 
 pub use archive::Archive;
 pub use audit::{Invariant, Violation};

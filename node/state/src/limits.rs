@@ -32,6 +32,10 @@ pub const ENDED_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Starred jobs: the most that the settings `stars.jobs_max` and `stars.tenant_jobs_max` may be. Filled by clients; at
 /// the setting a further star is refused.
 pub const STAR_JOBS_MAX: u64 = 100_000;
+/// Jobs of all tenants whose webhook is pending. At the limit, jobs with a webhook are refused.
+pub const WEBHOOKS_PENDING_MAX: u64 = 100_000;
+/// Bytes of a webhook's URL.
+pub const WEBHOOK_URL_BYTES_MAX: usize = 512;
 /// MB of the records of starred jobs, so that retention can always meet [`ENDED_BYTES_MAX`]. Filled by clients; at the
 /// limit a further star is refused.
 pub const STAR_RECORDS_MB_MAX: u64 = 256;

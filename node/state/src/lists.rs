@@ -7,6 +7,7 @@
 use crate::job::{Job, JobId, Phase};
 use crate::reply::LogIndex;
 use crate::state::State;
+use crate::webhooks::Webhooks;
 use imbl::{OrdMap, OrdSet};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -153,7 +154,7 @@ pub(crate) enum Order {
     Accepted,
     /// The jobs that can be purged, by `Job::finished`.
     Finished,
-    /// The jobs that await archiving, by `Job::finished`.
+    /// The jobs that await archiving or a delivery, by `Job::finished`.
     Backlog,
 }
 
@@ -194,8 +195,8 @@ pub(crate) enum Pool {
 }
 
 impl Pool {
-    fn of(job: &Job) -> Option<Pool> {
-        job.can_be_purged().then(|| {
+    fn of(job: &Job, webhooks: &Webhooks) -> Option<Pool> {
+        (job.can_be_purged() && !webhooks.protects(job.id())).then(|| {
             match (job.submit.is_transient(), job.phase == Phase::Cancelled) {
                 (false, true) => Pool::CancelledImages,
                 (false, false) => Pool::OtherImages,
@@ -224,17 +225,18 @@ pub(crate) struct Ranking {
 
 impl Lists {
     /// Indexes the jobs of a snapshot list by list, which is faster than job by job.
-    pub(crate) fn of(jobs: &[Arc<Job>]) -> Lists {
+    pub(crate) fn of(jobs: &[Arc<Job>], webhooks: &Webhooks) -> Lists {
         let mut unsorted: BTreeMap<Key, (Vec<Entry>, u64)> = BTreeMap::new();
         let mut tenants = BTreeSet::new();
         for job in jobs {
             let job_bytes = job.bytes();
-            for (key, entry) in entries_of(job) {
+            let pool = Pool::of(job, webhooks);
+            for (key, entry) in entries_of(job, pool.is_some()) {
                 let (entries, bytes) = unsorted.entry(key).or_default();
                 entries.push(entry);
                 *bytes += job_bytes;
             }
-            tenants.extend(Pool::of(job).map(|pool| (pool, &job.submit.tenant)));
+            tenants.extend(pool.map(|pool| (pool, &job.submit.tenant)));
         }
         let mut lists = Lists::default();
         for (key, (mut entries, bytes)) in unsorted {
@@ -245,17 +247,17 @@ impl Lists {
         lists
     }
 
-    pub(crate) fn insert(&mut self, job: &Job) {
+    pub(crate) fn insert(&mut self, job: &Job, webhooks: &Webhooks) {
         let bytes = job.bytes();
-        self.change(job, |list, entry| {
+        self.change(job, webhooks, |list, entry| {
             assert!(list.entries.insert(entry).is_none(), "a job is listed once");
             list.bytes += bytes;
         });
     }
 
-    pub(crate) fn remove(&mut self, job: &Job) {
+    pub(crate) fn remove(&mut self, job: &Job, webhooks: &Webhooks) {
         let bytes = job.bytes();
-        self.change(job, |list, entry| {
+        self.change(job, webhooks, |list, entry| {
             assert!(list.entries.remove(&entry).is_some(), "a job is in its lists");
             list.bytes -= bytes;
         });
@@ -278,12 +280,12 @@ impl Lists {
         phases.iter().filter_map(list).collect()
     }
 
-    fn change(&mut self, job: &Job, change: impl Fn(&mut List, Entry)) {
-        let pool = Pool::of(job);
+    fn change(&mut self, job: &Job, webhooks: &Webhooks, change: impl Fn(&mut List, Entry)) {
+        let pool = Pool::of(job, webhooks);
         if let Some(pool) = pool {
             self.unrank(pool, &job.submit.tenant);
         }
-        for (key, entry) in entries_of(job) {
+        for (key, entry) in entries_of(job, pool.is_some()) {
             let list = self.lists.entry(key.clone()).or_default();
             change(list, entry);
             if list.entries.is_empty() {
@@ -322,7 +324,7 @@ impl Lists {
 }
 
 /// Returns the lists that a job belongs to, with its entry in each.
-fn entries_of(job: &Job) -> impl Iterator<Item = (Key, Entry)> {
+fn entries_of(job: &Job, is_purgeable: bool) -> impl Iterator<Item = (Key, Entry)> {
     let (phase, id) = (PhaseKind::of(&job.phase), job.id().to_bytes());
     let (queue, pool) = match job.submit.queue.clone() {
         Some(name) if job.submit.is_transient() => (Queue::Served(name), None),
@@ -333,7 +335,7 @@ fn entries_of(job: &Job) -> impl Iterator<Item = (Key, Entry)> {
         let number = if order == Order::Accepted { job.sequence } else { job.finished.0 };
         (Key { order, phase, queue: queue.clone(), tenant: tenant.cloned() }, (number, id))
     };
-    let finished = if job.awaits_archiving() { Order::Backlog } else { Order::Finished };
+    let finished = if is_purgeable { Order::Finished } else { Order::Backlog };
     let is_finished = job.phase.is_terminal();
     let is_finished_request = is_finished && job.submit.is_transient();
     let entries = [

@@ -54,6 +54,10 @@ pub struct Part {
     pub may_add_model: bool,
     /// The labels of the versions in `registry` whose defaults are stored.
     pub defaults: BTreeSet<Arc<str>>,
+    /// The setting `labels.generated`.
+    pub labels_generated: bool,
+    /// The setting `labels.producer`.
+    pub labels_producer: Option<Arc<str>>,
 }
 
 /// A job as its worker sees it.
@@ -166,6 +170,8 @@ impl State {
             allows_mixed: self.allows_mixed_versions(),
             may_add_model: self.worker_key(id).is_none(),
             defaults: defaults.cloned().collect(),
+            labels_generated: self.settings.labels_generated(),
+            labels_producer: self.settings.labels_producer().map(Arc::from),
             registry,
         }
     }

@@ -4,7 +4,7 @@
 //! to a common level, and so are a tenant's succeeded and failed jobs. Of each, the oldest go.
 //!
 //! The shares are computed as if every job could go now. A job that is too young stays for the time
-//! being, and no other job takes its place. Jobs that await archiving are in no share.
+//! being, and no other job takes its place. Jobs that cannot be purged are in no share.
 
 use crate::job::JobId;
 use crate::limits::FORGET_JOBS_MAX;
@@ -29,9 +29,11 @@ pub enum Excess {
     Requests(usize),
 }
 
-/// Returns the jobs of one `Forget` that reduces an excess. None has finished after `finished_by`.
+/// Returns the jobs of one `Forget` that reduces an excess. None has finished, or had its webhook
+/// delivered, after `finished_by`.
 ///
-/// The cost is bounded by the size of a `Forget`, whatever the number of jobs and tenants.
+/// The cost is bounded by the size of a `Forget` and those deliveries, whatever the number of jobs
+/// and tenants.
 pub fn slice(state: &State, excess: Excess, finished_by: LogIndex) -> Vec<JobId> {
     let images = [Pool::CancelledImages, Pool::OtherImages];
     let (mut pools, mut left, by_bytes) = match excess {
@@ -101,7 +103,9 @@ impl Slice<'_> {
             }
             let job = JobId::from_bytes(*job);
             taken += if self.by_bytes { self.state.indexed(&job).bytes() } else { 1 };
-            self.jobs.push(job);
+            if !self.state.was_announced_after(job, self.finished_by) {
+                self.jobs.push(job);
+            }
         }
         taken
     }

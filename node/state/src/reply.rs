@@ -8,6 +8,7 @@ use crate::registry::RegistryRefusal;
 use crate::roster::NodeId;
 use crate::stars::StarLimit;
 use crate::usage::KeyLimit;
+use crate::webhooks::WebhookRefusal;
 
 /// The position of an entry in the replicated log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -125,4 +126,7 @@ pub enum Refusal {
     /// A pool does not allow it.
     #[error(transparent)]
     Pool(#[from] PoolRefusal),
+    /// The job's webhook is refused.
+    #[error(transparent)]
+    Webhook(#[from] WebhookRefusal),
 }

@@ -7,15 +7,18 @@
 mod archive;
 mod fleet;
 mod health;
+mod labels;
 mod lists;
 mod rollout;
 mod stars;
 mod uploads;
+mod webhooks;
 
 pub use archive::KEEP_PREFIX;
 pub(crate) use fleet::limited_key;
 pub(crate) use lists::check_lists;
 pub use lists::{COMFY_POOL, LIST_FIELDS, ListSetting, POOL_TENANTS_PREFIX, list_field, list_item};
+pub use webhooks::{WEBHOOKS_ALLOW, WEBHOOKS_PUBLIC_URL};
 
 use crate::features;
 use crate::limits;
@@ -253,12 +256,16 @@ pub fn fields() -> impl Iterator<Item = &'static Field> {
         .chain(&fleet::FIELDS)
         .chain([&uploads::TENANT_MB_MAX])
         .chain(&stars::FIELDS)
+        .chain([&webhooks::TENANT_PENDING_MAX, &labels::GENERATED])
 }
 
 /// Returns the feature level that introduced a setting. An older node would refuse its key.
 pub fn level_of(key: &str) -> u32 {
-    match field(key) {
-        Some(_) if list_item(key).is_some() => features::POOLS,
+    match field(key).or_else(|| list_field(key)) {
+        Some(field) if ["webhooks.", "labels."].iter().any(|it| field.key.starts_with(it)) => {
+            features::WEBHOOKS
+        }
+        Some(field) if LIST_FIELDS.contains(field) => features::POOLS,
         Some(field) if fleet::FIELDS.contains(field) || limited_key(key).is_some() => {
             features::FLEET
         }
@@ -513,6 +520,10 @@ impl Settings {
             ));
         }
         check_lists(values.keys())?;
+        let has_producer = values.keys().any(|key| key.starts_with(labels::PRODUCER));
+        if has_producer && !values.contains_key(labels::GENERATED.key) {
+            return Err("labels.producer needs labels.generated=true; change both".to_owned());
+        }
         let (after, author) = (changes.to_vec(), author.clone());
         self.history.push_back(Arc::new(SettingsRecord { version, before, after, author }));
         if self.history.len() > limits::SETTINGS_HISTORY_MAX {

@@ -19,6 +19,7 @@ use crate::settings::{self, SettingChange, SettingValue, Settings, SettingsRecor
 use crate::state::{FeatureLevel, State};
 use crate::trail::TrailRecord;
 use crate::usage::Usage;
+use crate::webhooks::Webhook;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,6 +82,8 @@ pub struct Snapshot {
     pub offers: BTreeSet<JobId>,
     /// The engine time of succeeded jobs, in milliseconds. Empty below feature level 24.
     pub engine_times: BTreeMap<JobId, u32>,
+    /// Empty below feature level 25.
+    pub webhooks: BTreeMap<JobId, Webhook>,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -143,6 +146,7 @@ impl State {
             pools: self.pools.clone().into_iter().collect(),
             offers: self.offers.iter().map(|(_, job)| *job).collect(),
             engine_times: self.engine_times.iter().map(|(job, ms)| (*job, *ms)).collect(),
+            webhooks: self.webhooks.records.clone().into_iter().collect(),
             declined: self.declined.clone().into_iter().collect(),
             reference_models: self.reference_models.clone().into_iter().collect(),
         }
@@ -190,6 +194,7 @@ impl State {
         Arc::clone(&state.regions).workers.keys().for_each(|node| state.index_speed(*node));
         state.restore_served(snapshot.served)?;
         state.restore_keys(snapshot.keys)?;
+        state.webhooks.records = snapshot.webhooks.into_iter().collect();
         state.restore_jobs(snapshot.jobs)?;
         let offers = state.leases.iter().filter(|(_, job)| snapshot.offers.contains(job));
         state.offers = offers.copied().collect();

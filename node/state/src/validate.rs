@@ -18,7 +18,7 @@ use crate::limits::{
     ARTIFACTS_MAX, ATTEMPTS_MAX, COST_MAX, FORGET_JOBS_MAX, FORGET_KEYS_MAX, HOLDERS_MAX,
     LABELS_MAX, LOCATION_BYTES_MAX, NAME_BYTES_MAX, PARAMETERS_BYTES_MAX, POOL_NAME_BYTES_MAX,
     PRIORITY_MAX, RELEASE_JOBS_MAX, SETTINGS_CHANGES_MAX, SLOTS_MAX, TEXT_BYTES_MAX, WARNINGS_MAX,
-    WORKFLOW_FILES_MAX,
+    WEBHOOK_URL_BYTES_MAX, WORKFLOW_FILES_MAX,
 };
 use crate::pools::{PoolChange, is_pool_name};
 use crate::regions::RegionsChange;
@@ -96,6 +96,8 @@ pub(crate) fn check_at(command: &Command, level: u32) -> Result<(), Refusal> {
             Command::Complete(_) | Command::Cancel(_) => check_at(command, level),
             _ => Err(invalid("command", "Complete or Cancel", command.kind())),
         },
+        Command::WithWebhook(target, command) => check_webhook(&target.url, command),
+        Command::SetDelivery(set) => check_job(set.job),
         Command::Charge(charge) => {
             check_job(charge.job)?;
             length("tenant", charge.tenant.len(), 0..=NAME_BYTES_MAX)
@@ -104,6 +106,14 @@ pub(crate) fn check_at(command: &Command, level: u32) -> Result<(), Refusal> {
             Command::OnBehalfOf(..) => Err(invalid("caller", "one", "several")),
             _ => check_at(command, level),
         },
+    }
+}
+
+fn check_webhook(url: &str, command: &Command) -> Result<(), Refusal> {
+    length("webhook", url.len(), 1..=WEBHOOK_URL_BYTES_MAX)?;
+    match command {
+        Command::Submit(submit) if !submit.is_transient() => check_submit(submit),
+        _ => Err(invalid("command", "the Submit of an image job", command.kind())),
     }
 }
 

@@ -130,7 +130,7 @@ impl Purge {
             Purge::Phases(phases, limit) => {
                 let mut ended: Vec<(LogIndex, JobId)> = Vec::new();
                 for phase in phases {
-                    let of = ended_in(state, *phase).filter(|(_, job)| job.can_be_purged());
+                    let of = ended_in(state, *phase).filter(|(_, job)| state.can_purge(job));
                     let of = of.take(*limit);
                     ended.extend(of.map(|(id, job)| (job.finished, *id)));
                 }

@@ -1,12 +1,15 @@
 //! Converts settings, their history and the audit log.
 
+use super::webhooks::normalize_url;
 use super::{Invalid, check_name};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::metadata::EPHEMERAL_LABEL;
 use atelier_state::limits::SETTINGS_CHANGES_MAX;
-use atelier_state::settings::{ListSetting, check, list_field};
+use atelier_state::settings::{
+    ListSetting, WEBHOOKS_ALLOW, WEBHOOKS_PUBLIC_URL, check, level_of, list_field,
+};
 use atelier_state::{
-    Author, Setting, SettingChange, SettingValue, SettingsRecord, State, TrailRecord, features,
+    Author, Setting, SettingChange, SettingValue, SettingsRecord, State, TrailRecord,
 };
 use std::collections::BTreeMap;
 
@@ -32,7 +35,11 @@ impl WantedSettings {
         let (resets, changes): (Vec<_>, Vec<_>) = changes.into_iter().partition(is_reset);
         let resets = resets.into_iter().map(|change| (change.key, Vec::new()));
         let (mut wanted, mut faults) = (BTreeMap::new(), Vec::new());
-        for (key, items) in lists.into_iter().map(|list| (list.key, list.items)).chain(resets) {
+        for (key, mut items) in lists.into_iter().map(|list| (list.key, list.items)).chain(resets) {
+            if [WEBHOOKS_ALLOW, WEBHOOKS_PUBLIC_URL].contains(&key.as_str()) {
+                let urls = items.iter().map(|url| normalize_url(&key, url));
+                items = urls.collect::<Result<_, _>>().map_err(|fault| Invalid::of(vec![fault]))?;
+            }
             items.iter().for_each(|item| check_name("an item of a list", item, &mut faults));
             if wanted.contains_key(&key) {
                 faults.push(format!("{key}: expected one change of a setting, got two"));
@@ -126,11 +133,11 @@ fn change(change: &SettingChange) -> wire::SettingChange {
 
 pub(crate) fn settings(state: &State) -> wire::SettingsReply {
     let settings = state.settings();
-    let lists = if state.features() >= features::POOLS { settings.lists() } else { Vec::new() };
+    let lists = settings.lists().into_iter().filter(|it| level_of(&it.key) <= state.features());
     wire::SettingsReply {
         version: settings.version(),
         settings: settings.iter().map(setting).collect(),
-        lists: lists.into_iter().map(list).collect(),
+        lists: lists.map(list).collect(),
     }
 }
 

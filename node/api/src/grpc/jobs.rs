@@ -36,6 +36,22 @@ impl Jobs for Gateway {
         Ok(self.respond(Listed { list, share }))
     }
 
+    async fn get_webhook_secret(
+        &self,
+        request: Request<wire::GetWebhookSecretRequest>,
+    ) -> Result<Response<wire::WebhookSecret>, Status> {
+        let context = self.context_of(&request);
+        self.webhook_secret(&context, &request.get_ref().tenant).await.map(Response::new)
+    }
+
+    async fn redeliver_webhook(
+        &self,
+        request: Request<wire::RedeliverWebhookRequest>,
+    ) -> Result<Response<wire::Job>, Status> {
+        let context = self.context_of(&request);
+        self.redeliver(&context, &request.get_ref().job_id).await.map(Response::new)
+    }
+
     async fn delete_jobs(
         &self,
         request: Request<wire::DeleteJobsRequest>,

@@ -120,11 +120,17 @@ fn merge(
     let next = if ids.len() > limit { ids.into_iter().nth_back(limit - 1) } else { archived.next };
     jobs.retain(|(job, _)| Some(job.id()) >= next);
     let shadowed = jobs.iter().filter(|(_, is_shadowed)| *is_shadowed);
-    // The engine time is not archived, and a reused id may have another job's.
+    // Engine time and webhook are not archived, and a reused id may have another job's.
     let convert = |job: &Job| {
         let is_retained = state.job(job.id()).is_some_and(|it| it.is_same_job(job));
-        let engine_ms = if is_retained { state.engine_ms(job.id()) } else { 0 };
-        wire::Job { engine_ms, ..convert::job(job, 0) }
+        let shown = convert::job(job, 0);
+        if !is_retained {
+            return shown;
+        }
+        wire::Job {
+            engine_ms: state.engine_ms(job.id()),
+            ..convert::with_webhook(state, job, shown)
+        }
     };
     KeptJobs {
         jobs: jobs.iter().map(|(job, _)| convert(job)).collect(),

@@ -100,12 +100,15 @@ impl Gateway {
             let mut room = Capacity::beside(&state, self);
             let (mut commands, mut outcomes, mut places) = (Vec::new(), Vec::new(), Vec::new());
             for (place, job) in jobs.into_iter().enumerate() {
-                let submit = job.map(|job| job.stamped(self.stamp(&state)));
-                let submit = submit.and_then(|submit| room.take(&state, &submit).map(|()| submit));
-                match submit {
-                    Ok(submit) => {
-                        places.push((place, submit.job, submit.keep));
-                        commands.push(self.with_caller(Command::Submit(submit)));
+                let taken = job.and_then(|job| {
+                    let (webhook, submit) = (job.webhook.clone(), job.stamped(self.stamp(&state)));
+                    room.take(&state, &submit)?;
+                    Ok(((place, submit.job, submit.keep), self.submission(submit, webhook)?))
+                });
+                match taken {
+                    Ok((place, command)) => {
+                        places.push(place);
+                        commands.push(self.with_caller(command));
                         outcomes.push(None);
                     }
                     Err(status) => {
@@ -192,10 +195,12 @@ impl Gateway {
             }
             let submit = convert::retry(job, self.stamp(&view.state));
             Capacity::beside(&view.state, self).take(&view.state, &submit)?;
+            let webhook = view.state.webhook(failed).map(|webhook| webhook.target.clone());
             drop(view);
             self.check_key_limits_of(context, &submit).await?;
             let what = format!("retrying job {failed}");
-            let (_, reply) = self.propose(Command::Submit(submit), deadline, &what).await?;
+            let (_, reply) =
+                self.propose(self.submission(submit, webhook)?, deadline, &what).await?;
             let reply = self.submitted(reply)?;
             // Its key outlives the job that it led to.
             if reply.duplicate {

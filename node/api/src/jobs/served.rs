@@ -143,7 +143,7 @@ impl Gateway {
         let outcome = async move {
             let submitted = async {
                 gateway.check_key_limits_of(&context, &submit).await?;
-                gateway.propose_job(submit, timeout, begun).await
+                gateway.propose_job(submit, None, timeout, begun).await
             };
             let submitted = gateway.measured(&context, "Submit", submitted).await;
             gateway.count_submitted(submitted.as_ref().map(|reply| reply.duplicate));

@@ -10,7 +10,8 @@ use crate::{Gateway, RequestContext, tenant_for};
 use atelier_artifacts::CacheUsage;
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::STAR_IMAGE_BYTES_RESERVED;
-use atelier_state::{Command, Reply, State, Submit, features};
+use atelier_state::webhooks::Target;
+use atelier_state::{Reply, State, Submit, features};
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -41,11 +42,11 @@ impl Gateway {
             let resolved = self.parts.clock.now();
             let deadline = self.time_left(context, begun);
             let state = self.view().state;
-            let submit = job.stamped(self.stamp(&state));
+            let (webhook, submit) = (job.webhook.clone(), job.stamped(self.stamp(&state)));
             Capacity::beside(&state, self).take(&state, &submit)?;
             drop(state);
             let keep = submit.keep;
-            let reply = self.propose_job(submit, deadline, resolved).await?;
+            let reply = self.propose_job(submit, webhook, deadline, resolved).await?;
             if keep {
                 self.keep_repeated(context, &reply).await?;
             }
@@ -88,12 +89,13 @@ impl Gateway {
     pub(crate) async fn propose_job(
         &self,
         submit: Submit,
+        webhook: Option<Target>,
         deadline: Duration,
         resolved: Duration,
     ) -> Result<wire::SubmitReply, Status> {
         let what = format!("job {}", submit.job);
         let agreement = self.parts.tracer.part(&submit, "log");
-        let proposed = self.propose(Command::Submit(submit), deadline, &what).await;
+        let proposed = self.propose(self.submission(submit, webhook)?, deadline, &what).await;
         if let Some(mut agreement) = agreement {
             let index = proposed.as_ref().map_or(0, |(index, _)| index.0);
             agreement.say("atelier.log_index", index);

@@ -115,10 +115,11 @@ impl Gateway {
         let reply = match prepared {
             Prepared::Repeat(reply) => self.submitted(reply)?,
             Prepared::New(pool) => {
+                let webhook = job.webhook.clone();
                 let submit = job.stamped(self.stamp(&self.view().state));
                 let submit = Submit { queue: Some(pool.into()), ..submit };
                 let (deadline, now) = (self.time_left(context, begun), self.parts.clock.now());
-                self.propose_job(submit, deadline, now).await?
+                self.propose_job(submit, webhook, deadline, now).await?
             }
         };
         if keep {
@@ -157,6 +158,10 @@ impl Gateway {
         let View { state, applied } = self.view();
         let mut submit = job.clone().stamped(self.stamp(&state));
         submit.queue = intended_pool(&state, &submit, named).map(Into::into);
+        if let Some(target) = &job.webhook {
+            self.check_can_deliver()?;
+            state.check_webhook(&submit, target).map_err(|refusal| refused(&refusal))?;
+        }
         if let Some(repeat) = state.reply_to_repeat(applied, &submit) {
             return repeat.map(Prepared::Repeat).map_err(|refusal| refused(&refusal));
         }

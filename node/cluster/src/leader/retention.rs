@@ -1,7 +1,8 @@
 //! Deletes finished jobs that exceed the retention limits of age, count and size.
 //!
 //! `atelier_state::purge` chooses whose jobs go where there are too many.
-//! Starred jobs and those that await archiving are skipped, and do not count towards `retention.jobs`.
+//! Starred jobs and those that await archiving or a webhook's delivery are skipped, and do not count
+//! towards `retention.jobs`.
 //! Requests to served models have no results, and have limits of their own.
 //!
 //! A slice at a time, with a pause after each: whoever writes meanwhile waits for one slice at
@@ -92,7 +93,7 @@ impl Janitor {
         let wall_ms = if at.is_agreed { at.wall_ms } else { 0 };
         let mut jobs = self.too_many(old, view);
         if jobs.is_empty() {
-            jobs = too_old(wall_ms, view);
+            jobs = too_old(wall_ms, old, view);
         }
         // Requests share the slice, so that a steady flow of image jobs cannot delay their purge.
         jobs.extend(served(wall_ms, old, view));
@@ -131,8 +132,9 @@ impl Janitor {
         let kept = self.jobs_kept.unwrap_or_else(|| state.settings().retention_jobs());
         let images = state.terminal_count() - state.served_ended_count();
         let count = images - state.protected_count();
+        let bytes = state.ended_bytes() + state.webhook_bytes();
         let limits = [
-            (Excess::Bytes(state.ended_bytes().saturating_sub(self.bytes_kept)), state.applied()),
+            (Excess::Bytes(bytes.saturating_sub(self.bytes_kept)), state.applied()),
             (Excess::Jobs(images.saturating_sub(JOBS_KEPT_MAX)), state.applied()),
             (Excess::Jobs(count.saturating_sub(kept)), old),
         ];
@@ -145,11 +147,12 @@ fn forget(jobs: Vec<JobId>) -> Option<Command> {
     (!jobs.is_empty()).then_some(Command::Forget(Forget { jobs }))
 }
 
-fn too_old(wall_ms: u64, view: &View) -> Vec<JobId> {
+fn too_old(wall_ms: u64, announced_by: LogIndex, view: &View) -> Vec<JobId> {
     let age_ms = view.state.settings().retention_age_s().saturating_mul(1_000);
     let ended_by = wall_ms.saturating_sub(age_ms);
     // In the order of their ends, so behind the first young one all are young.
     let old = view.state.purgeable_oldest().take_while(|(_, job)| job.finished_ms < ended_by);
+    let old = old.filter(|(job, _)| !view.state.was_announced_after(**job, announced_by));
     old.take(FORGET_JOBS_MAX).map(|(job, _)| *job).collect()
 }
 

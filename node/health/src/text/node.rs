@@ -12,6 +12,7 @@ message_catalog! {
     pub check_certificate() = "certificate";
     pub check_backup() = "backup";
     pub check_archive() = "archive";
+    pub check_webhooks() = "webhooks";
     pub check_engine() = "engine";
     pub check_device() = "device";
     pub check_model() = "model";
@@ -121,6 +122,12 @@ message_catalog! {
     pub fix_archive_level() =
         "upgrade or remove the remaining members; no job is purged while it awaits archiving";
     pub fix_archive_storage() = "set storage.url on every node, and restart them in turn";
+    pub webhooks_current() = "no webhook awaits delivery";
+    pub webhook_backlog(count, minutes) =
+        "webhooks that await delivery: {count}; the oldest has been due for {minutes} min";
+    pub webhook_attempt_failed(origin, reason) = "its last attempt at {origin} failed: {reason}";
+    pub fix_webhooks() =
+        "repair the receiver, and check that webhooks.allow lists it; attempts continue for 24 hours";
 
     // Backups.
     pub backup_none(directory) = "none yet in {directory}";

@@ -47,6 +47,8 @@ request_bodies! {
         max_runtime_s: u32,
         /// Stars the job, so that its results do not expire; with object storage, they are archived
         keep: bool = boolean().or(false),
+        /// Gets a signed POST when the job has ended. At most 512 bytes; see the setting webhooks.allow
+        webhook: String,
         /// Responds when the job has ended
         wait: bool = boolean().or(false),
     }
@@ -101,6 +103,7 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
         deadline_s: sent.deadline_s.unwrap_or(0),
         max_runtime_s: sent.max_runtime_s.unwrap_or(0),
         keep: sent.keep.unwrap_or(false),
+        webhook: sent.webhook.unwrap_or_default(),
         ..wire::SubmitRequest::default()
     };
     fields.end()?;

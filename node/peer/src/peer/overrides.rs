@@ -11,6 +11,8 @@ use std::time::Duration;
 pub struct Overrides {
     /// Carries the requests to `engine.upstream`.
     pub upstream: Option<Line>,
+    /// Carries the deliveries of webhooks.
+    pub webhooks: Option<Line>,
     /// Replaces [`ArtifactSettings::unnamed_kept`]. It must exceed the time that a result or an
     /// upload can take to reach the log.
     pub unnamed_kept: Option<Duration>,

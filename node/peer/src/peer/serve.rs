@@ -196,6 +196,14 @@ pub(super) fn http_router(front: HttpState, mute: Mute) -> axum::Router {
 }
 
 impl Servers {
+    /// Starts the loop that delivers webhooks, whose bodies are those of the HTTP API.
+    pub(super) fn start_webhooks(&self, line: Option<atelier_ports::Line>) -> Task {
+        let deliver = atelier_http::deliver_webhooks(self.front.clone(), line);
+        Task::spawn("webhooks", |stop| async move {
+            stop.run_until_cancelled(deliver).await;
+        })
+    }
+
     /// Lets nobody in any more, and waits for those within, not for long.
     pub(super) async fn end(self) {
         self.policy.end().await;

@@ -18,6 +18,7 @@ use atelier_codec::records::{
 };
 use atelier_codec::regions::{regions_from_proto, regions_to_proto};
 use atelier_codec::registry::{registry_from_proto, registry_to_proto};
+use atelier_codec::webhooks::{webhook_from_proto, webhook_to_proto};
 use atelier_codec::{DecodeError, array, check_format, parse};
 use atelier_proto::client::v1::Phase as PhaseNumber;
 use atelier_proto::peer::v1 as pb;
@@ -66,7 +67,8 @@ pub(crate) fn encode_snapshot<E>(
         snapshot.jobs.iter().try_for_each(|job| {
             record.clear();
             let engine_ms = state.engine_ms(job.id());
-            let job = pb::JobRecord { engine_ms, ..job_to_proto(job, whole) };
+            let webhook = state.webhook(job.id()).map(webhook_to_proto);
+            let job = pb::JobRecord { engine_ms, webhook, ..job_to_proto(job, whole) };
             message::encode(JOBS_TAG, &job, &mut record);
             take(&record)
         })
@@ -138,13 +140,18 @@ fn open(body: &mut Chunks) -> Result<(), FrameError> {
 /// Decodes the state that lies before `end` bytes.
 fn decode_state(body: &mut Chunks, end: usize) -> Result<Snapshot, DecodeError> {
     let (mut jobs, mut engine_times) = (Ok(Vec::new()), BTreeMap::new());
+    let mut webhooks = BTreeMap::new();
     let rest = parse_but("snapshot.state", body, end, JOBS_TAG, |body, end| {
         let record = body.copy_to_bytes(body.remaining() - end);
         // An error waits until the format is known: that says more of what a later version wrote.
         if let Ok(decoded) = &mut jobs {
-            let timed = |job: pb::JobRecord| Ok((job.engine_ms, job_from_proto(job)?));
-            match parse("snapshot.state.jobs", record).and_then(timed) {
-                Ok((engine_ms, job)) => {
+            let split = |mut job: pb::JobRecord| {
+                let webhook = job.webhook.take().map(webhook_from_proto).transpose()?;
+                Ok((job.engine_ms, webhook, job_from_proto(job)?))
+            };
+            match parse("snapshot.state.jobs", record).and_then(split) {
+                Ok((engine_ms, webhook, job)) => {
+                    webhooks.extend(webhook.map(|webhook| (job.id(), webhook)));
                     engine_times.extend((engine_ms > 0).then_some((job.id(), engine_ms)));
                     decoded.push(Arc::new(job));
                 }
@@ -155,6 +162,7 @@ fn decode_state(body: &mut Chunks, end: usize) -> Result<Snapshot, DecodeError> 
     })?;
     let mut state = state_from_proto(rest, jobs)?;
     state.engine_times = engine_times;
+    state.webhooks = webhooks;
     Ok(state)
 }
 
@@ -434,6 +442,7 @@ fn job_to_proto(job: &Job, whole: bool) -> pb::JobRecord {
         engine_warnings: warnings_to_proto(&job.engine_warnings),
         finished_ms: job.finished_ms,
         engine_ms: 0,
+        webhook: None,
         finished_index: job.finished.0,
         cancel_reason: job.cancel_reason.clone(),
         attempts: attempts.collect(),

@@ -29,6 +29,7 @@ mod regions;
 mod registry;
 mod served;
 mod warnings;
+mod webhooks;
 mod workers;
 
 /// The bytes of format 1, which the version before wrote. They never change.

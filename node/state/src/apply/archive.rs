@@ -27,6 +27,8 @@ impl State {
                 return Err(Refusal::Invalid(text));
             }
         }
+        // Unlike a purge, the owner's deletion cancels a pending webhook.
+        jobs.iter().for_each(|(id, _)| self.set_webhook(*id, None));
         Ok(self.forget(&Forget { jobs: jobs.iter().map(|(id, _)| *id).collect() }))
     }
 

@@ -14,7 +14,7 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
         let mut bytes = 0;
         for (number, id) in list.entries.iter() {
             let id = JobId::from_bytes(*id);
-            let job = state.job(id).filter(|job| belongs(job, key, *number));
+            let job = state.job(id).filter(|job| belongs(state, job, key, *number));
             ensure(job.is_some(), Invariant::S7, || format!("job {id} is wrongly in {key:?}"))?;
             bytes += job.map_or(0, Job::bytes);
         }
@@ -38,12 +38,14 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     check_ranks(state)
 }
 
-fn belongs(job: &Job, key: &Key, number: u64) -> bool {
+fn belongs(state: &State, job: &Job, key: &Key, number: u64) -> bool {
     let is_by_end = key.order != Order::Accepted;
     let fits_order = match key.order {
         Order::Accepted => number == job.sequence,
-        Order::Finished => number == job.finished.0 && job.can_be_purged(),
-        Order::Backlog => number == job.finished.0 && job.awaits_archiving(),
+        Order::Finished => number == job.finished.0 && state.can_purge(job),
+        Order::Backlog => {
+            number == job.finished.0 && job.phase.is_terminal() && !state.can_purge(job)
+        }
     };
     let served = job.submit.queue.as_ref().filter(|_| job.submit.is_transient());
     let fits_queue = match (&key.queue, served) {
@@ -68,7 +70,7 @@ fn check_ranks(state: &State) -> Result<(), Violation> {
     ] {
         // Jobs, bytes and the earliest end.
         let mut tenants: BTreeMap<&Arc<str>, ([u64; 2], u64)> = BTreeMap::new();
-        for job in state.jobs.values().filter(|job| job.can_be_purged()) {
+        for job in state.jobs.values().filter(|job| state.can_purge(job)) {
             let kind = (job.submit.is_transient(), job.phase == Phase::Cancelled);
             if kind == (is_request, is_cancelled) {
                 let (held, oldest) =

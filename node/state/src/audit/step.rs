@@ -6,7 +6,7 @@ mod pools;
 mod rest;
 mod workers;
 
-use super::{Invariant, Violation, ensure, registry, stars, violation};
+use super::{Invariant, Violation, ensure, registry, stars, violation, webhooks};
 use crate::archive::Archive;
 use crate::auth::{Anonymous, Caller};
 use crate::blame::Cause;
@@ -39,6 +39,7 @@ pub fn check_step(
         workers::check_confined(before, *worker, after)?;
     }
     pools::check(before, command.action(), reply, after)?;
+    webhooks::check_step(before, command, after)?;
     let command = match command.action() {
         action @ Command::ChangePools(_) => {
             &action.registration().cloned().map_or_else(|| action.clone(), Command::RegisterNode)
@@ -376,9 +377,10 @@ impl Step<'_> {
             (Command::Cancel(cancel), _) => {
                 after.job(cancel.job).is_some_and(|job| job.phase == Phase::Cancelled)
             }
-            (Command::Forget(forget), _) => {
-                forget.jobs.iter().all(|job| after.job(*job).is_none_or(|job| !job.can_be_purged()))
-            }
+            (Command::Forget(forget), _) => forget
+                .jobs
+                .iter()
+                .all(|job| after.job(*job).is_none_or(|job| !after.can_purge(job))),
             (Command::ChangeFleet(change), _) => self.came_about_in_fleet(change),
             (Command::AllocateNode(_), Reply::NodeAllocated { node }) => {
                 after.node(*node).is_some() && self.before.node(*node).is_none()

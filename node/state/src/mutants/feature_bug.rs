@@ -47,6 +47,9 @@ pub enum FeatureBug {
     StarDroppedAtSubmit,
     StarLimitIgnored,
     StarsCountAsBacklog,
+    UndeliveredJobPurged,
+    WebhookMarkedBeforeDelivery,
+    WebhookBacklogLostAtFailover,
 }
 
 impl FeatureBug {

@@ -3,6 +3,8 @@
 //! Each item is stored as a flag of its own, under the key `LIST=ITEM`. So lists share the command,
 //! the versions, the history and the snapshot of all other settings.
 
+use super::labels::PRODUCER;
+use super::webhooks::{WEBHOOKS_ALLOW, WEBHOOKS_PUBLIC_URL, is_base_url};
 use super::{Field, SettingChange, SettingValue, Settings};
 use crate::limits::{NAME_BYTES_MAX, SETTINGS_CHANGES_MAX};
 use crate::pools::is_pool_name;
@@ -35,7 +37,7 @@ const fn list(key: &'static str, about: &'static str) -> Field {
 }
 
 /// The rows of the list settings.
-pub static LIST_FIELDS: [Field; 2] = [
+pub static LIST_FIELDS: [Field; 5] = [
     list(
         COMFY_POOL,
         "the pool behind ComfyUI's routes at the root and under /api; empty: the only ComfyUI pool",
@@ -44,13 +46,25 @@ pub static LIST_FIELDS: [Field; 2] = [
         "pools.tenants.<pool>",
         "the tenants that may use the pool, or *; empty: default for ComfyUI, all for openai-images",
     ),
+    list(
+        WEBHOOKS_ALLOW,
+        "the URLs under which webhooks may lie, such as https://app.example.com/hooks; empty: none",
+    ),
+    list(
+        WEBHOOKS_PUBLIC_URL,
+        "the cluster's URL for the links in a webhook's body; empty: the links are only paths",
+    ),
+    list(
+        PRODUCER,
+        "the provider's name or code, which adds China's label (GB 45438-2025); needs labels.generated",
+    ),
 ];
 
 /// Finds the row of a list setting.
 pub fn list_field(key: &str) -> Option<&'static Field> {
     match key.strip_prefix(POOL_TENANTS_PREFIX) {
         Some(pool) => is_pool_name(pool).then_some(&LIST_FIELDS[1]),
-        None => (key == COMFY_POOL).then_some(&LIST_FIELDS[0]),
+        None => LIST_FIELDS.iter().find(|field| field.key == key),
     }
 }
 
@@ -63,6 +77,8 @@ pub fn list_item(stored_key: &str) -> Option<(&str, &str)> {
 fn is_item(key: &str, item: &str) -> bool {
     match key {
         COMFY_POOL => is_pool_name(item),
+        WEBHOOKS_ALLOW | WEBHOOKS_PUBLIC_URL if !is_base_url(item) => false,
+        PRODUCER if item.trim().is_empty() || item.contains(char::is_control) => false,
         _ => (1..=NAME_BYTES_MAX).contains(&item.len()),
     }
 }
@@ -73,10 +89,12 @@ pub(crate) fn check_lists<'a>(keys: impl Iterator<Item = &'a Arc<str>>) -> Resul
     if lists.len() > LIST_ITEMS_MAX {
         return Err(format!("changes: expected at most {LIST_ITEMS_MAX} items in all lists"));
     }
-    match lists.iter().filter(|key| **key == COMFY_POOL).count() {
-        0 | 1 => Ok(()),
-        count => Err(format!("{COMFY_POOL}: expected one pool, got {count}")),
+    for (single, item) in [(COMFY_POOL, "pool"), (WEBHOOKS_PUBLIC_URL, "URL"), (PRODUCER, "name")] {
+        if let count @ 2.. = lists.iter().filter(|key| **key == single).count() {
+            return Err(format!("{single}: expected one {item}, got {count}"));
+        }
     }
+    Ok(())
 }
 
 impl Settings {
@@ -87,7 +105,7 @@ impl Settings {
         stored.map_while(|(stored, _)| stored.strip_prefix(&*prefix)).collect()
     }
 
-    /// Returns `comfy.pool` and every other list that has items, by key.
+    /// Returns the lists by key; that of a pool only if it has items.
     pub fn lists(&self) -> Vec<ListSetting> {
         let empty = |key: &str| ListSetting {
             key: key.to_owned(),
@@ -95,7 +113,8 @@ impl Settings {
             field: list_field(key).expect("it is a list"),
             version: 0,
         };
-        let mut lists = BTreeMap::from([(COMFY_POOL, empty(COMFY_POOL))]);
+        let fixed = LIST_FIELDS.iter().filter(|field| !field.key.starts_with(POOL_TENANTS_PREFIX));
+        let mut lists = BTreeMap::from_iter(fixed.map(|field| (field.key, empty(field.key))));
         for (stored, _, version) in self.stored() {
             let Some((key, item)) = list_item(stored) else { continue };
             let list = lists.entry(key).or_insert_with(|| empty(key));
@@ -115,8 +134,13 @@ impl Settings {
             return Err(format!("{}: expected a setting that takes a list", cut(key)));
         }
         if let Some(item) = items.iter().find(|item| !is_item(key, item)) {
-            let expected = if key == COMFY_POOL { "a pool" } else { "a tenant" };
-            return Err(format!("{key}: expected the name of {expected}, got {:?}", cut(item)));
+            let expected = match key {
+                COMFY_POOL => "the name of a pool",
+                PRODUCER => "a name or code",
+                WEBHOOKS_ALLOW | WEBHOOKS_PUBLIC_URL => "a short URL without a query or a wildcard",
+                _ => "the name of a tenant",
+            };
+            return Err(format!("{key}: expected {expected}, got {:?}", cut(item)));
         }
         let old = BTreeSet::from_iter(self.list(key));
         let new = BTreeSet::from_iter(items.iter().copied());

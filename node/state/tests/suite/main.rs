@@ -18,4 +18,5 @@ mod stars;
 mod steps;
 mod story;
 mod warnings;
+mod webhooks;
 mod workers;

@@ -12,6 +12,7 @@ use atelier_state::auth::Caller;
 use atelier_state::limits::FEATURES;
 use atelier_state::pools::{PoolChange, Protocol};
 use atelier_state::registry::{RegistryChange, RolloutStep};
+use atelier_state::webhooks::{Delivery, SetDelivery};
 use atelier_state::{
     AllocateNode, ArtifactRef, Assign, Author, Cancel, Command, Complete, Digest, Expire, Fail,
     FencingToken, Forget, ForgetKeys, JobId, LogIndex, NodeId, NoteAct, RaiseFeatures,
@@ -262,6 +263,8 @@ enum Op {
     /// A job's accepted index is wrong if its number is 0.
     SetArchiveOf(atelier_state::SetArchive, u64),
     Delete(Vec<(JobId, u64)>),
+    /// The round is the current one, plus this.
+    SetDelivery(JobId, Delivery, u64),
 }
 
 #[derive(Clone, Debug)]
@@ -275,6 +278,10 @@ impl Op {
     fn command(&self, state: &State) -> Command {
         match self.clone() {
             Op::Plain(command) => command,
+            Op::SetDelivery(job, delivery, more) => {
+                let round = LogIndex(state.webhook(job).map_or(0, |it| it.round.0) + more);
+                Command::SetDelivery(SetDelivery::new(job, round, delivery, 7))
+            }
             Op::SetArchiveOf(set, it) => Command::SetArchiveOf(set, accepted(state, set.job, it)),
             Op::Delete(jobs) => Command::Delete(
                 jobs.into_iter().map(|(job, it)| (job, accepted(state, job, it))).collect(),

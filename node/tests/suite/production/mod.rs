@@ -10,6 +10,7 @@ mod requests;
 mod restore;
 mod sites;
 mod upgrade;
+mod webhooks;
 mod workers;
 
 use atelier_testing::{Model, Production, Ran, eventually};

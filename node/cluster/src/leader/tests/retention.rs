@@ -3,6 +3,7 @@
 use super::*;
 use atelier_state::command::{Cancel, Fail, RaiseFeatures, SetSettings};
 use atelier_state::limits::{FEATURES, SERVED_ENDED_MAX, SERVED_KEPT_MAX};
+use atelier_state::webhooks::{Delivery, SetDelivery, Target};
 use atelier_state::{Author, SettingChange, SettingValue, audit};
 
 /// A world with a janitor, and without the other deciders.
@@ -170,4 +171,29 @@ fn a_flood_of_requests_displaces_only_its_own_tenants() {
     shared.run(2);
     assert_eq!(shared.world.state.served_ended_count(), SERVED_ENDED_MAX + 80 - 256);
     assert_eq!(shared.left("studio"), [0, 30, 0]);
+}
+
+#[test]
+fn a_job_stays_until_a_minute_after_its_webhook_is_delivered() {
+    for (key, limit) in [("retention.jobs", 0), ("retention.age_s", 60)] {
+        let (mut shared, job) = (Shared::retaining(20), JobId(1));
+        let world = &mut shared.world;
+        let allow = world.state.settings().list_changes("webhooks.allow", &["http://a/"]);
+        let mut changes = allow.expect("a URL");
+        changes.push(SettingChange { key: key.into(), value: Some(SettingValue::Number(limit)) });
+        let set = SetSettings { expected_version: 1, changes, author: Author::default() };
+        world.apply(&[
+            Command::SetSettings(set),
+            Command::WithWebhook(Target::new("http://a/", None), Command::Submit(submit(1)).into()),
+            Command::Cancel(Cancel { job, reason: String::new(), finished_ms: 1 }),
+        ]);
+        shared.run(200);
+        let round = shared.world.state.webhook(job).expect("it is retained").round;
+        let delivered = SetDelivery::new(job, round, Delivery::Delivered, 0);
+        shared.world.apply(&[Command::SetDelivery(delivered)]);
+        shared.run(59);
+        assert_eq!(shared.world.state.jobs_count(), 1, "{key}");
+        shared.run(11);
+        assert_eq!(shared.world.state.jobs_count(), 0, "{key}");
+    }
 }

@@ -78,6 +78,12 @@ responses! {
         events_url: String = None,
         /// Why a queued job cannot start: no_worker or paused. Absent if it only waits for its turn
         waiting_reason: String = non_empty(&job.waiting_reason),
+        /// The URL that is told of the job's end
+        webhook: String = non_empty(&job.webhook),
+        /// waiting (for the job's end), pending, delivered or failed
+        webhook_state: String = non_empty(&job.webhook_state),
+        /// Why the latest attempt failed: http_STATUS, timeout, unreachable, tls, not_allowed or no_cluster_token
+        webhook_error: String = non_empty(&job.webhook_error),
         /// Present only for a request to a served model, which has no images
         served_model: String = non_empty(&job.served_model),
         /// The endpoint of that request
@@ -125,6 +131,12 @@ responses! {
         /// The description of its outputs, signed likewise; null until it has succeeded
         manifest_url: Option<String> = (!workflow.manifest.is_empty())
             .then(|| links.public(&format!("/api/v1/jobs/{job_id}/outputs"))),
+    };
+
+    WebhookSecret(reply: &wire::WebhookSecret) {
+        tenant: String,
+        /// whsec_ and 32 bytes in base64, as the libraries of Standard Webhooks take it
+        secret: String,
     };
 
     Input(input: &wire::Input) {

@@ -35,6 +35,7 @@ pub(super) fn is_same(before: &State, after: &State) -> bool {
         && before.declined == after.declined
         && before.reference_models == after.reference_models
         && before.offers == after.offers
+        && before.webhooks.records.diff(&after.webhooks.records).next().is_none()
         && before.fleet == after.fleet
         && before.usage == after.usage
 }
@@ -331,8 +332,8 @@ impl Step<'_> {
             | Command::ChangeRegions(_)
             | Command::ChangeAuth(_)
             | Command::ChangeCluster(_) => true,
-            // `pools::check` has judged it.
-            Command::ChangePools(_) => true,
+            // `pools::check` and `webhooks::check_step` have judged them.
+            Command::ChangePools(_) | Command::SetDelivery(_) => true,
             _ => false,
         }
     }

@@ -57,7 +57,8 @@ fn a_list_is_stored_by_item_and_is_no_number() {
          settings -> none",
     );
     let settings = state.settings();
-    let lists = settings.lists().into_iter().map(|it| (it.key, it.items.join(","), it.version));
+    let lists = settings.lists().into_iter().filter(|it| !it.items.is_empty());
+    let lists = lists.map(|it| (it.key, it.items.join(","), it.version));
     let expected = [("comfy.pool", "b", 2), ("pools.tenants.b", "acme,x=y", 3)];
     assert_eq!(Vec::from_iter(lists), expected.map(|it| (it.0.to_owned(), it.1.to_owned(), it.2)));
     assert_eq!(settings.comfy_pool(), Some("b"));

@@ -8,6 +8,7 @@ use atelier_state::cluster::{ClusterChange, StorageReport};
 use atelier_state::fleet::{FleetChange, ModelDefaults};
 use atelier_state::limits::FEATURES;
 use atelier_state::usage::{Charge, Consumption};
+use atelier_state::webhooks::{Delivery, Failure, Target};
 use atelier_state::{
     Archive, Author, Cancel, CancelCause, ChangeAuth, Command, Digest, NodeId, PartialResult,
     RaiseFeatures, Reply, SetArchive, State, Submit,
@@ -68,6 +69,8 @@ pub(super) fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS
         ("Delete", vec((job(), 0..8_u64), 0..3).prop_map(Op::Delete).boxed()),
         ("ChangePools", super::pools::changes().boxed()),
         ("OfferSlot", (job(), token()).prop_map(|(job, token)| Op::OfferSlot(job, token)).boxed()),
+        plain("WithWebhook", submits().prop_map(with_webhook).boxed()),
+        ("SetDelivery", deliveries().boxed()),
     ]
 }
 
@@ -109,7 +112,42 @@ fn offers() -> impl Strategy<Value = Vec<Step>> {
     })
 }
 
+/// The basic steps at the newest level, where jobs have webhooks, are kept and are deleted.
+fn webhooks() -> impl Strategy<Value = Vec<Step>> {
+    let basic = op().prop_map(|op| match op {
+        Op::Plain(submit @ Command::Submit(_)) => Op::Plain(with_webhook(kept_if_odd(submit))),
+        other => other,
+    });
+    let delete = vec((job(), 0..8_u64), 1..3).prop_map(Op::Delete);
+    let ops =
+        prop_oneof![12 => basic, 4 => deliveries(), 1 => delete, 1 => fenced_archive_changes()];
+    vec(ops, 1..160).prop_map(|ops| {
+        let first = [&format!("raise {FEATURES}"), "list v0 webhooks.allow +http://app/"];
+        let first = first.map(|line| Op::Plain(crate::story::command(line)));
+        first.into_iter().chain(ops).map(|op| Step { index_skip: 1, op }).collect()
+    })
+}
+
+fn with_webhook(submit: Command) -> Command {
+    Command::WithWebhook(Target::new("http://app/hook", Some(1)), submit.into())
+}
+
+fn deliveries() -> impl Strategy<Value = Op> {
+    let failed = [Delivery::Retrying(Failure::Timeout), Delivery::Failed(Failure::Status(410))];
+    let all = select([[Delivery::Requested, Delivery::Delivered], failed].concat());
+    (job(), all, select(vec![0, 0, 0, 1]))
+        .prop_map(|(job, it, more)| Op::SetDelivery(job, it, more))
+}
+
 proptest! {
+    #[test]
+    fn webhooks_keep_the_invariants_and_survive_a_snapshot(steps in webhooks()) {
+        let state = play(&steps, |_, _| {});
+        let purgeable = state.terminal_oldest().filter(|(_, job)| state.can_purge(job));
+        prop_assert!(purgeable.eq(state.purgeable_oldest()));
+        prop_assert_eq!(State::from_snapshot(state.to_snapshot()), Ok(state));
+    }
+
     #[test]
     fn placement_on_offered_slots_is_accepted(steps in offers()) {
         let mut state = play(&steps, |_, _| {});
@@ -126,10 +164,11 @@ fn every_command_is_generated_and_accepted() {
     assert_eq!(generators().map(|(kind, _)| kind), Command::KINDS);
     let mut missing = BTreeSet::from_iter(Command::KINDS.iter().copied());
     let served = super::served::steps();
-    let mut sources = [steps().boxed(), served.boxed(), failures().boxed(), offers().boxed()]
-        .map(|it| (it, TestRunner::deterministic()));
-    for round in 0..800 {
-        let (steps, runner) = &mut sources[round % 4];
+    let mut sources =
+        [steps().boxed(), served.boxed(), failures().boxed(), offers().boxed(), webhooks().boxed()]
+            .map(|it| (it, TestRunner::deterministic()));
+    for round in 0..1_000 {
+        let (steps, runner) = &mut sources[round % 5];
         let steps = steps.new_tree(runner).expect("steps are made").current();
         play(&steps, |_, (_, command, reply)| {
             if !matches!(reply, Reply::Refused(_)) {

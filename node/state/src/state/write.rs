@@ -1,0 +1,217 @@
+//! The functions through which `apply` writes jobs. They keep every index up to date.
+
+use super::State;
+use crate::command::{Submit, TenantKey};
+use crate::job::{Job, JobId, Phase};
+use crate::limits;
+use crate::lists::Lists;
+use crate::reply::LogIndex;
+use crate::trail::TrailRecord;
+use crate::webhooks::Webhook;
+use bytes::Bytes;
+use std::sync::Arc;
+
+impl State {
+    /// Notes that entries up to this one are applied; for entries without a command.
+    ///
+    /// # Panics
+    /// When the index goes down: the log was replayed, which the caller must not do.
+    pub fn mark_applied(&mut self, index: LogIndex) {
+        assert!(index >= self.applied, "applied index {} after {}", index.0, self.applied.0);
+        self.applied = index;
+    }
+
+    pub(crate) fn insert(&mut self, mut job: Job) {
+        // Decoded parameters are a slice of their entry or snapshot; without a copy they would keep
+        // all of it.
+        job.submit.parameters = Bytes::copy_from_slice(&job.submit.parameters);
+        self.share_texts(&mut job.submit);
+        if let Some(key) = TenantKey::of(&job.submit) {
+            self.keys.own(key, job.id());
+        }
+        self.index(&job);
+        self.lists.insert(&job, &self.webhooks);
+        let before = self.jobs.insert(job.id(), Arc::new(job));
+        assert!(before.is_none(), "a job is inserted once");
+    }
+
+    /// Inserts all jobs of a snapshot, ascending by id, into a state that has none: index by index
+    /// and each in its own order, which is several times as fast as job by job.
+    pub(crate) fn insert_all(&mut self, jobs: Vec<Arc<Job>>) {
+        assert!(self.jobs.is_empty());
+        let mut artifacts = Vec::new();
+        let mut keys = Vec::new();
+        for job in &jobs {
+            keys.extend(TenantKey::of(&job.submit).map(|key| (key, job.id())));
+            if job.phase.is_terminal() && !job.submit.is_transient() {
+                self.bytes.ended += job.bytes();
+                self.stars.insert(job);
+                self.webhooks.index(job);
+                self.backlog.extend(job.awaits_archiving().then(|| (job.finished, job.id())));
+                artifacts.extend(job.artifacts.iter().map(|it| (it.digest, job.id())));
+            } else {
+                self.index(job);
+            }
+        }
+        keys.sort_unstable();
+        keys.into_iter().for_each(|(key, job)| self.keys.own(key, job));
+        artifacts.sort_unstable();
+        self.artifacts.extend(artifacts);
+        for phase in [Phase::Succeeded, Phase::Failed, Phase::Cancelled] {
+            let of_phase =
+                jobs.iter().filter(|job| job.phase == phase && !job.submit.is_transient());
+            let mut places: Vec<_> = of_phase.map(|job| (job.finished, job.id())).collect();
+            places.sort_unstable();
+            self.ended.of_mut(&phase).expect("the phase is terminal").extend(places);
+        }
+        self.lists = Lists::of(&jobs, &self.webhooks);
+        self.jobs.extend(jobs.into_iter().map(|job| (job.id(), job)));
+    }
+
+    /// Lets a job share the texts that it has in common with others: a million jobs have few
+    /// tenants and kinds.
+    fn share_texts(&self, submit: &mut Submit) {
+        let newest = self.jobs.get_max().map(|(_, job)| &job.submit);
+        if let Some(newest) = newest.filter(|newest| newest.kind == submit.kind) {
+            submit.kind = Arc::clone(&newest.kind);
+        }
+        let known = self.images.fair.name(&submit.tenant);
+        let same = newest.filter(|newest| newest.tenant == submit.tenant);
+        if let Some(tenant) = known.or_else(|| same.map(|newest| Arc::clone(&newest.tenant))) {
+            submit.tenant = tenant;
+        }
+    }
+
+    pub(crate) fn change(&mut self, id: JobId, change: impl FnOnce(&mut Job)) {
+        let mut job = self.jobs.get(&id).cloned().expect("a job that changes exists");
+        self.unindex(&job);
+        change(Arc::make_mut(&mut job));
+        assert_eq!(job.id(), id);
+        self.index(&job);
+        self.lists.insert(&job, &self.webhooks);
+        self.settle(&job);
+        if job.phase.is_terminal() {
+            self.untrack_in_rollout(id);
+        }
+        if job.phase.is_terminal() || (job.submit.is_transient() && job.lease().is_none()) {
+            self.declined.remove(&id);
+        }
+        self.jobs.insert(id, job);
+    }
+
+    pub(crate) fn remove(&mut self, id: JobId) -> Arc<Job> {
+        let job = self.jobs.remove(&id).expect("a job that is removed exists");
+        self.engine_times.remove(&id);
+        assert!(self.can_purge(&job));
+        self.unindex(&job);
+        self.webhooks.records.remove(&id);
+        if let Some(key) = TenantKey::of(&job.submit) {
+            self.keys.disown(&key, id);
+        }
+        job
+    }
+
+    /// Replaces a job's webhook, which decides whether the job is listed as purgeable.
+    pub(crate) fn set_webhook(&mut self, id: JobId, webhook: Option<Webhook>) {
+        let job = self.jobs.get(&id).expect("a webhook's job exists");
+        self.lists.remove(job, &self.webhooks);
+        self.webhooks.unindex(job);
+        match webhook {
+            Some(webhook) => self.webhooks.records.insert(id, webhook),
+            None => self.webhooks.records.remove(&id),
+        };
+        self.webhooks.index(job);
+        self.lists.insert(job, &self.webhooks);
+    }
+
+    pub(crate) fn note_act(&mut self, record: TrailRecord) {
+        self.trail.push_back(Arc::new(record));
+        if self.trail.len() > limits::TRAIL_MAX {
+            self.trail.pop_front();
+        }
+    }
+
+    fn index(&mut self, job: &Job) {
+        *self.bytes.of(job) += job.bytes();
+        self.stars.insert(job);
+        self.webhooks.index(job);
+        let tenant = &job.submit.tenant;
+        match &job.phase {
+            Phase::Queued => {
+                let own = self.queue_mut(job.submit.queue.as_ref());
+                own.queue.insert(job);
+                own.fair.count(tenant, |tenant| tenant.queued += 1);
+            }
+            Phase::Leased(lease) => {
+                self.leases.insert((lease.node, job.id()));
+                let own = self.queue_mut(job.submit.queue.as_ref());
+                own.leased += 1;
+                own.fair.count(tenant, |tenant| tenant.leased += 1);
+            }
+            _ if job.submit.is_transient() => {
+                self.served_ended.insert((job.finished, job.id()));
+                return;
+            }
+            phase @ (Phase::Succeeded | Phase::Failed | Phase::Cancelled) => {
+                let ended = self.ended.of_mut(phase).expect("the phase is terminal");
+                ended.insert((job.finished, job.id()));
+                self.backlog.extend(job.awaits_archiving().then(|| (job.finished, job.id())));
+                for artifact in &job.artifacts {
+                    self.artifacts.insert((artifact.digest, job.id()));
+                }
+                return;
+            }
+        }
+        if job.submit.deadline_ms > 0 {
+            self.deadlines.insert((job.submit.deadline_ms, job.id()));
+        }
+        if let Some(model) = &job.submit.model {
+            self.pinned.insert((Arc::clone(model), job.id()));
+        }
+    }
+
+    fn unindex(&mut self, job: &Job) {
+        *self.bytes.of(job) -= job.bytes();
+        self.stars.remove(job);
+        self.webhooks.unindex(job);
+        self.lists.remove(job, &self.webhooks);
+        let tenant = &job.submit.tenant;
+        match &job.phase {
+            Phase::Queued => {
+                let own = self.queue_mut(job.submit.queue.as_ref());
+                own.queue.remove(job);
+                own.fair.count(tenant, |tenant| tenant.queued -= 1);
+            }
+            Phase::Leased(lease) => {
+                let entry = self.leases.remove(&(lease.node, job.id()));
+                assert!(entry.is_some(), "a leased job is in the index of leases");
+                self.offers.remove(&(lease.node, job.id()));
+                let own = self.queue_mut(job.submit.queue.as_ref());
+                own.leased -= 1;
+                own.fair.count(tenant, |tenant| tenant.leased -= 1);
+            }
+            _ if job.submit.is_transient() => {
+                let entry = self.served_ended.remove(&(job.finished, job.id()));
+                assert!(entry.is_some(), "a finished request is in its index");
+            }
+            phase @ (Phase::Succeeded | Phase::Failed | Phase::Cancelled) => {
+                let ended = self.ended.of_mut(phase).expect("the phase is terminal");
+                let entry = ended.remove(&(job.finished, job.id()));
+                assert!(entry.is_some(), "a terminal job is in the index of its phase");
+                if job.awaits_archiving() {
+                    self.backlog.remove(&(job.finished, job.id()));
+                }
+                for artifact in &job.artifacts {
+                    // Absent for a digest that the job names twice.
+                    self.artifacts.remove(&(artifact.digest, job.id()));
+                }
+            }
+        }
+        if job.submit.deadline_ms > 0 {
+            self.deadlines.remove(&(job.submit.deadline_ms, job.id()));
+        }
+        if let Some(model) = &job.submit.model {
+            self.pinned.remove(&(Arc::clone(model), job.id()));
+        }
+    }
+}
