@@ -169,11 +169,21 @@ impl Client {
         Ok(())
     }
 
-    /// An older node would ignore a job's options. Every key may read the models, unlike the status.
     pub(crate) async fn check_options_level(&self, needed: u32) -> Result<(), Error> {
+        self.require_level("samplers, ControlNets and upscaling", needed).await
+    }
+
+    /// An older node would ignore a job's options. Every key may read the models, unlike the status.
+    pub(crate) async fn require_level(&self, what: &str, needed: u32) -> Result<(), Error> {
         if self.shared.options_level.load(Ordering::Relaxed) < needed {
             let features = self.feature_level().await?;
-            crate::controlnets::check_level(needed, features)?;
+            if features < needed {
+                let message = format!(
+                    "{what} need feature level {needed}, but the cluster is at level {features}; \
+                     upgrade every node"
+                );
+                return Err(Error::Conflict { message, leader: None });
+            }
             self.shared.options_level.store(features, Ordering::Relaxed);
         }
         Ok(())
@@ -186,6 +196,7 @@ impl Client {
             self.check_options_level(level).await?;
         }
         let mut request = request.to_wire();
+        self.check_webhook_level(&request).await?;
         request.keep |= self.keeps;
         if request.keep {
             self.check_archive_level().await?;

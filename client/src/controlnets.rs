@@ -72,16 +72,6 @@ pub fn check_controlnet_name(name: &str) -> Result<(), Error> {
     is_valid.then_some(()).ok_or_else(|| Error::Invalid { message: rule.to_owned() })
 }
 
-pub(crate) fn check_level(needed: u32, features: u32) -> Result<(), Error> {
-    (features >= needed).then_some(()).ok_or_else(|| Error::Conflict {
-        message: format!(
-            "samplers, ControlNets and upscaling need feature level {needed}, but the \
-             cluster is at level {features}; upgrade every node"
-        ),
-        leader: None,
-    })
-}
-
 pub(crate) fn rpc(line: Line) -> ControlNetsClient<Line> {
     ControlNetsClient::new(line)
 }

@@ -13,6 +13,7 @@ use crate::convert;
 use crate::error::Error;
 use crate::fleet::WaitingReason;
 use crate::types::{Job, JobId, Phase, Warning};
+use crate::webhooks::WebhookInfo;
 use crate::workflow::WorkflowInfo;
 
 /// Everything that the cluster reports about a job.
@@ -92,6 +93,11 @@ impl JobInfo {
             wire::ArchiveState::Pending => ArchiveState::Pending,
             wire::ArchiveState::Archived => ArchiveState::Archived,
         }
+    }
+
+    /// Returns its webhook. A watch ends before the delivery; [`Client::job_info`] shows it.
+    pub fn webhook(&self) -> Option<WebhookInfo> {
+        WebhookInfo::of(&self.wire)
     }
 
     /// Returns the endpoint of a request to a served model; `None` for an image job.

@@ -208,7 +208,7 @@ impl Client {
     }
 }
 
-fn stub(line: Line) -> JobsClient<Line> {
+pub(crate) fn stub(line: Line) -> JobsClient<Line> {
     JobsClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 

@@ -79,6 +79,7 @@ mod upload;
 mod uploaded_image;
 mod wait;
 mod watch;
+mod webhooks;
 #[cfg(feature = "cli")]
 mod wire_call;
 mod workers;
@@ -131,5 +132,6 @@ pub use types::{
 pub use upload::{UploadError, UploadProgress, UploadStage};
 pub use uploaded_image::UploadedImage;
 pub use watch::Watch;
+pub use webhooks::{WEBHOOKS_LEVEL, WebhookInfo, WebhookSecret, WebhookState};
 pub use workers::{EphemeralWorker, NewWorkerToken, WORKER_TOKENS_LEVEL, WorkerToken};
 pub use workflow::{WorkflowFile, WorkflowInfo, WorkflowOutputs, WorkflowRequest, WorkflowText};

@@ -36,7 +36,7 @@ impl ListSetting {
 impl Client {
     /// As [`Client::settings`], with its errors, and with the list settings by key.
     ///
-    /// They are `comfy.pool` and every list that has items. An older cluster has none.
+    /// A pool's tenants are included only if they are set. An older cluster has none.
     pub async fn settings_and_lists(&self) -> Result<(Settings, Vec<ListSetting>), Error> {
         let send = |mut rpc: Rpc, request| async move { rpc.get_settings(request).await };
         with_lists(self.call(Kind::Read, wire::GetSettingsRequest {}, send).await?)

@@ -79,6 +79,7 @@ impl Client {
     /// # Cancel safety
     /// When dropped the outcome is unknown: submit the same value again.
     pub async fn submit_workflow(&self, request: &WorkflowRequest) -> Result<Accepted, Error> {
+        self.check_webhook_level(&request.job).await?;
         let mut round = 1;
         loop {
             let mut names = Vec::new();

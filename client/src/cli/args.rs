@@ -29,6 +29,7 @@ use crate::cli::queue::args::{QueueArgs, QueueCommand};
 use crate::cli::region::args::{RegionArgs, RegionCommand};
 use crate::cli::top::args::TopArgs;
 use crate::cli::usage::UsageArgs;
+use crate::cli::webhook::WebhookArgs;
 use crate::cli::worker::args::{WorkerArgs, WorkerCommand};
 use crate::cli::workflow::args::WorkflowArgs;
 
@@ -112,6 +113,7 @@ impl Args {
         let alias = match &self.command {
             Command::Job(args) => args.format(),
             Command::Workflow(args) => args.format(),
+            Command::Webhook(args) => args.output.output,
             Command::Pool(args) => args.output.output,
             Command::Member(args) => args.output.output,
             Command::Worker(args) => args.output.output,
@@ -157,6 +159,8 @@ pub(crate) enum Command {
     Job(JobArgs),
     /// Run a ComfyUI workflow on a pool
     Workflow(Box<WorkflowArgs>),
+    /// Print the secret that signs webhooks, or deliver a webhook again
+    Webhook(WebhookArgs),
     /// List, add and remove pools of ComfyUI and other image servers
     Pool(PoolArgs),
     /// Show queue statistics, pause or resume the queue, or set its limits

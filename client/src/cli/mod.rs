@@ -35,6 +35,7 @@ mod quorum;
 mod region;
 mod top;
 mod usage;
+mod webhook;
 mod worker;
 mod workflow;
 
@@ -133,6 +134,7 @@ async fn once(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Generate(args) => generate::run(context, *args).await,
         Command::Job(args) => job::run(context, args.command).await,
         Command::Workflow(args) => workflow::run(context, args.command).await,
+        Command::Webhook(args) => webhook::run(context, args.command).await,
         Command::Pool(args) => pool::run(context, args.command).await,
         Command::Queue(args) => queue::run(context, args.command).await,
         Command::Usage(args) => usage::run(context, args).await,

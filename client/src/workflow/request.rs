@@ -158,6 +158,14 @@ impl WorkflowRequest {
         self
     }
 
+    /// Sets the URL that gets a signed POST when the job ends; empty for none.
+    ///
+    /// It must be under an entry of the setting `webhooks.allow`.
+    pub fn webhook(mut self, url: impl Into<String>) -> Self {
+        self.job.webhook = url.into();
+        self
+    }
+
     /// Sets the W3C trace context that the job continues; `tracestate` may be empty.
     pub fn trace(mut self, traceparent: impl Into<String>, tracestate: impl Into<String>) -> Self {
         (self.job.traceparent, self.job.tracestate) = (traceparent.into(), tracestate.into());

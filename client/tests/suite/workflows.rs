@@ -88,6 +88,24 @@ async fn uploads_are_not_repeated_for_an_unknown_pool_or_without_end() {
 }
 
 #[test]
+fn an_older_cluster_is_sent_no_webhook() {
+    let ((world, peers), directory) = (studio(), directory());
+    fs::write(directory.path().join("a.csv"), "prompt,webhook\ncat,http://a.invalid/\n").unwrap();
+    for line in [
+        "workflow submit portrait.json --webhook http://a.invalid/",
+        "generate cat --webhook http://a.invalid/",
+        "job submit --file a.csv",
+        "config set webhooks.allow=http://a.invalid/",
+        "config get labels.producer",
+        "webhook secret",
+        &format!("webhook redeliver {JOB}"),
+    ] {
+        failed(&run(&peers[0], &directory, line), 4, "upgrade");
+    }
+    assert!(lock(&world).jobs.is_empty());
+}
+
+#[test]
 fn run_uploads_sets_shows_each_node_and_writes_the_files() {
     let ((world, peers), here) = (studio(), directory());
     let line = "workflow run portrait.json --pool studio --input photo.png --set 3.seed=7 \

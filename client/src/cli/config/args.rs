@@ -25,7 +25,7 @@ pub(crate) enum ConfigCommand {
     },
     /// Change settings atomically; they apply to every node without a restart
     Set {
-        /// KEY=VALUE, where VALUE is a number, true, false, a comma-separated list, or default
+        /// KEY=VALUE, where VALUE is a number, true, false, text, a comma-separated list, or default
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = assignment)]
         assignments: Vec<Assignment>,
         #[command(flatten)]

@@ -22,6 +22,7 @@ const WEIGHT_PREFIX: &str = "queue.weight.";
 const KEEP_PREFIX: &str = "archive.keep.";
 /// The greatest weight. The cluster tells the range only of those that are set, and a dry run does not ask it.
 const WEIGHT_MAX: u64 = 100;
+const UNCHANGED: &str = "nothing was changed: the settings already have these values";
 
 /// What one version of the settings changes.
 #[derive(Default)]
@@ -52,7 +53,7 @@ pub(crate) async fn carry_out(
     lists::warn_of_mistakes(client, assignments).await;
     changes.lists.retain(|list| list.items != lists::items(&lists, &list.key));
     if changes.lists.is_empty() && changes.values.iter().all(|change| holds(&settings, change)) {
-        note("nothing was changed: the settings already have these values");
+        note(UNCHANGED);
         return report(context, settings.version, &[], args.dry_run);
     }
     submit(context, client, &settings, &lists, &changes, args).await
@@ -88,24 +89,34 @@ pub(super) async fn submit(
     args: &ChangeArgs,
 ) -> Result<Exit, Failure> {
     let expected = check_version(settings, args)?;
-    let of_values = changes.values.iter().map(|change| difference(settings, change));
-    let of_list = |new: &ListSetting| {
-        SettingDifference::of_list(&new.key, lists::items(lists, &new.key), new.items.clone())
+    let differences = |lists_after: &[ListSetting]| {
+        let of_values = changes.values.iter().map(|change| difference(settings, change));
+        let of_list = |ListSetting { key, .. }: &ListSetting| {
+            let (before, after) = (lists::items(lists, key), lists::items(lists_after, key));
+            (before != after).then(|| SettingDifference::of_list(key, before, after))
+        };
+        Vec::from_iter(of_values.chain(changes.lists.iter().filter_map(of_list)))
     };
-    let differences = Vec::from_iter(of_values.chain(changes.lists.iter().map(of_list)));
     if args.dry_run {
         note("dry run: nothing was changed");
-        return report(context, settings.version, &differences, true);
+        return report(context, settings.version, &differences(&changes.lists), true);
     }
     let author = Author { who: who(), why: args.reason.clone(), at_ms: 0 };
     let set =
         client.set_settings_and_lists(Some(expected), &changes.values, &changes.lists, &author);
-    let (after, _) = set.await.map_err(|error| {
-        let is_conflict = matches!(error, Error::Conflict { .. });
+    let (after, lists_after) = set.await.map_err(|error| {
+        // A missing cluster token or feature level is a conflict too.
+        let is_conflict =
+            matches!(&error, Error::Conflict { message, .. } if message.contains("version"));
         let failure = Failure::from(error);
         let hint = "`atelier config history` shows the concurrent change; review it, then retry";
         if is_conflict { failure.hinted([hint.to_owned()]) } else { failure }
     })?;
+    // The node normalises URLs, so the stored items may differ from those that were sent.
+    let differences = differences(&lists_after);
+    if differences.is_empty() {
+        note(UNCHANGED);
+    }
     report(context, after.version, &differences, false)
 }
 

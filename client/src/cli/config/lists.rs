@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use atelier_client::{Client, ListSetting, POOLS_LEVEL, SettingChange, SettingsVersion};
+use atelier_client::{
+    Client, ListSetting, POOLS_LEVEL, SettingChange, SettingsVersion, WEBHOOKS_LEVEL,
+};
 
 use super::args::Assignment;
 use super::change::DEFAULT_WORD;
@@ -13,9 +15,20 @@ use crate::cli::output::text::{dash, note};
 const COMFY_POOL: &str = "comfy.pool";
 /// Settings of this prefix exist for every pool, whether or not they are set.
 const TENANTS_PREFIX: &str = "pools.tenants.";
+const WEBHOOKS_ALLOW: &str = "webhooks.allow";
+/// These have at most one item, which may contain commas.
+const TEXTS: [&str; 2] = ["webhooks.public_url", "labels.producer"];
 
 pub(super) fn is_list(lists: &[ListSetting], key: &str) -> bool {
-    key == COMFY_POOL || key.starts_with(TENANTS_PREFIX) || lists.iter().any(|it| it.key == key)
+    level_of(key).is_some() || lists.iter().any(|it| it.key == key)
+}
+
+/// Returns the feature level that introduced a list; `None` for any other key.
+fn level_of(key: &str) -> Option<u32> {
+    if key == WEBHOOKS_ALLOW || TEXTS.contains(&key) {
+        return Some(WEBHOOKS_LEVEL);
+    }
+    (key == COMFY_POOL || key.starts_with(TENANTS_PREFIX)).then_some(POOLS_LEVEL)
 }
 
 pub(super) fn is_item(change: &SettingChange) -> bool {
@@ -29,11 +42,12 @@ fn item_of(change: &SettingChange) -> Option<(&str, &str)> {
 
 /// Returns a list setting, which is empty if it is not set.
 pub(super) fn get(lists: &[ListSetting], key: &str) -> Result<ListSetting, Failure> {
-    if lists.is_empty() {
-        let what = format!("{key} needs feature level {POOLS_LEVEL}, which the cluster lacks");
+    let known = lists.iter().find(|list| list.key == key).cloned();
+    let level = level_of(key).unwrap_or(POOLS_LEVEL);
+    if lists.is_empty() || (known.is_none() && level > POOLS_LEVEL) {
+        let what = format!("{key} needs feature level {level}, which the cluster lacks");
         return Err(Failure::new(Exit::Conflict, what).hint("upgrade every node"));
     }
-    let known = lists.iter().find(|list| list.key == key).cloned();
     Ok(known.unwrap_or_else(|| ListSetting::new(key, Vec::<String>::new())))
 }
 
@@ -41,12 +55,15 @@ pub(super) fn items(lists: &[ListSetting], key: &str) -> Vec<String> {
     get(lists, key).map(|list| list.items).unwrap_or_default()
 }
 
-/// Reads names that are separated by commas, or a JSON array of them.
+/// Reads items that are separated by commas, the only item of a text, or a JSON array.
 pub(super) fn read(lists: &[ListSetting], assignment: &Assignment) -> Result<ListSetting, Failure> {
     let Assignment { key, value } = assignment;
     get(lists, key)?;
     let items: Option<BTreeSet<String>> = match value.trim() {
         DEFAULT_WORD => Some(BTreeSet::new()),
+        text if TEXTS.contains(&key.as_str()) => {
+            Some(serde_json::from_str(text).unwrap_or_else(|_| BTreeSet::from([text.to_owned()])))
+        }
         json if json.starts_with('[') => serde_json::from_str(json).ok(),
         text => {
             let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
@@ -54,7 +71,11 @@ pub(super) fn read(lists: &[ListSetting], assignment: &Assignment) -> Result<Lis
         }
     };
     let items = items.ok_or_else(|| {
-        let what = format!("{key}: expected names such as acme,beta, got {value:?}");
+        let expected = match key.as_str() {
+            WEBHOOKS_ALLOW => "URLs separated by commas",
+            _ => "names such as acme,beta",
+        };
+        let what = format!("{key}: expected {expected}, got {value:?}");
         Failure::new(Exit::Usage, what)
             .hint(format!("`atelier config set {key}=default` restores the default"))
     })?;
@@ -88,7 +109,8 @@ pub(super) async fn warn_of_mistakes(client: &Client, assignments: &[Assignment]
 pub(super) fn cells(list: &ListSetting) -> Vec<String> {
     let cell = |text: String| dash(Some(text).filter(|text| !text.is_empty()));
     let (key, items, about) = (list.key.clone(), list.items.join(","), list.about.clone());
-    vec![key, cell(items), "-".to_owned(), "a list".to_owned(), cell(about)]
+    let range = if TEXTS.contains(&key.as_str()) { "text" } else { "a list" };
+    vec![key, cell(items), "-".to_owned(), range.to_owned(), cell(about)]
 }
 
 pub(super) fn from_defaults(lists: &[ListSetting]) -> Vec<SettingDifference> {

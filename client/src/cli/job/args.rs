@@ -241,8 +241,9 @@ pub(crate) struct SubmitArgs {
     /// Submit the jobs of a file: CSV with a header, JSON Lines, a JSON array, or one prompt per
     /// line; - for standard input. Fields: prompt, width, height, steps, seed, images, image, mask,
     /// strength, guidance, cfg_scale, negative_prompt, raw_prompt, loras, priority, tenant,
-    /// idempotency_key, job_id, deadline_s, max_runtime_s, keep, filename, and the sampling, ControlNet
-    /// and upscaling flags with _ for -. Flags supply the fields that a row omits. In text, "# " starts a comment and --prompt a line of options
+    /// idempotency_key, job_id, deadline_s, max_runtime_s, keep, webhook, filename, and the sampling,
+    /// ControlNet and upscaling flags with _ for -. Flags supply the fields that a row omits.
+    /// In text, "# " starts a comment and --prompt a line of options
     #[arg(long, value_name = "FILE", conflicts_with_all = ["job_id", "idempotency_key"])]
     pub(crate) file: Option<PathBuf>,
     /// Format of the file [default: detected]

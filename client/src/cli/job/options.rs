@@ -100,6 +100,9 @@ pub(crate) struct JobOptions {
     /// Star the job, so that its results do not expire; with object storage, they are archived there
     #[arg(long)]
     pub(crate) keep: bool,
+    /// Send a signed POST to this URL when the job ends; the setting webhooks.allow must cover it
+    #[arg(long, value_name = "URL", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) webhook: Option<String>,
     /// Number of images
     #[arg(
         long,
@@ -153,6 +156,7 @@ impl JobOptions {
             .max_runtime_s(self.max_runtime)
             .model_version(self.model_version.as_deref().unwrap_or_default())
             .keep(self.keep)
+            .webhook(self.webhook.as_deref().unwrap_or_default())
             .trace(traceparent(), "");
         request = self.job_id.into_iter().fold(request, JobRequest::job_id);
         request = self.strength.into_iter().fold(request, JobRequest::strength);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use atelier_client::{ArchiveState, Author, Client, Error, JobId, Phase};
+use atelier_client::{ArchiveState, Author, Client, Error, JobId, Phase, WebhookState};
 use futures_util::stream::{self, StreamExt};
 
 use super::args::PurgeArgs;
@@ -57,6 +57,9 @@ pub(crate) async fn purge(context: &Context, args: PurgeArgs) -> Result<Exit, Fa
     if purged < wanted && phases.contains(&Phase::Succeeded) {
         note("kept jobs are not deleted before they are archived");
     }
+    if purged < wanted && !phases.is_empty() {
+        note("jobs with a pending webhook are skipped; `atelier job delete` deletes them");
+    }
     report(context, purged, left, false)
 }
 
@@ -73,6 +76,9 @@ async fn sorted(
         match known {
             Ok(it) if it.phase == Phase::Succeeded && it.archive() == ArchiveState::Pending => {
                 left.push(NotPurgedView::in_phase(id, Phase::Succeeded));
+            }
+            Ok(it) if it.webhook().is_some_and(|it| it.state == WebhookState::Pending) => {
+                left.push(NotPurgedView::awaiting_delivery(id, it.phase));
             }
             Ok(it) if it.phase.is_terminal() => over.push(id),
             Ok(it) => left.push(NotPurgedView::in_phase(id, it.phase)),

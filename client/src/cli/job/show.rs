@@ -58,6 +58,10 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
     rows.extend(job.deadline_ms.map(|ms| ("deadline", moment(ms))));
     rows.extend(job.max_runtime_s.map(|s| ("max runtime", format!("{s} s"))));
     rows.extend(job.retry_of.map(|job| ("retry of", job.to_string())));
+    if let Some(webhook) = info.and_then(JobInfo::webhook) {
+        rows.extend([("webhook", webhook.url), ("webhook state", webhook.state.to_string())]);
+        rows.extend(webhook.error.map(|error| ("webhook error", error)));
+    }
     for attempt in &job.failed_attempts {
         let when = attempt.failed_ms.map(moment);
         let text = format!("node {}, {}: {}", dash(attempt.node), dash(when), attempt.error);

@@ -55,6 +55,9 @@ pub(crate) struct WorkflowOptions {
     /// Star the job, so that its results do not expire; with object storage, they are archived there
     #[arg(long)]
     pub(super) keep: bool,
+    /// Send a signed POST to this URL when the job ends; the setting webhooks.allow must cover it
+    #[arg(long, value_name = "URL", value_parser = NonEmptyStringValueParser::new())]
+    pub(super) webhook: Option<String>,
     /// Priority, 0 to 9; higher runs first [default: 5]
     #[arg(
         long,

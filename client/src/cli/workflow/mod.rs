@@ -71,6 +71,7 @@ fn read_request(options: WorkflowOptions) -> Result<WorkflowRequest, Failure> {
         .deadline_s(options.deadline)
         .max_runtime_s(options.max_runtime)
         .keep(options.keep)
+        .webhook(options.webhook.unwrap_or_default())
         .trace(traceparent(), "");
     for (address, value) in &options.values {
         request = request.set(address, value).map_err(about("--set".to_owned()))?;

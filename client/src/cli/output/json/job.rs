@@ -2,7 +2,7 @@
 
 use atelier_client::{
     ArchiveState, Artifact, FailedAttempt, Job, JobDetails, JobInfo, Lora, Progress, TextToImage,
-    WaitingReason, Warning,
+    WaitingReason, Warning, WebhookInfo, WebhookState,
 };
 use atelier_prompt::options::named;
 use serde::Serialize;
@@ -59,6 +59,15 @@ pub(crate) struct JobView {
     pool: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     workflow: Option<Box<WorkflowView>>,
+    #[serde(flatten)]
+    webhook: Option<Box<WebhookView>>,
+}
+
+#[derive(Debug, Serialize)]
+struct WebhookView {
+    webhook: String,
+    webhook_state: String,
+    webhook_error: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -130,11 +139,17 @@ impl JobView {
         Self::from(job.summary()).with_options(job)
     }
 
-    /// Adds what [`Job`] lacks: the named options, why it waits, its pool and its workflow.
+    /// Adds what [`Job`] lacks: the named options, why it waits, its pool, workflow and webhook.
     pub(crate) fn with_options(mut self, job: &JobInfo) -> Self {
         self.waiting_reason = job.waiting_reason().map(WaitingReason::word);
         self.pool = job.pool().map(str::to_owned);
         self.workflow = job.workflow().map(|workflow| Box::new(workflow.into()));
+        self.webhook = job.webhook().map(|WebhookInfo { url, state, error, .. }| {
+            // `job cancel` passes the job as it was before it ended.
+            let is_due = state == WebhookState::Waiting && self.finished.is_some();
+            let webhook_state = if is_due { WebhookState::Pending } else { state }.to_string();
+            Box::new(WebhookView { webhook: url, webhook_state, webhook_error: error })
+        });
         let typed = |(name, text): (&str, String)| {
             (name.to_owned(), text.parse().map_or_else(|_| text.into(), Value::Number))
         };
@@ -196,6 +211,7 @@ impl From<&Job> for JobView {
             waiting_reason: None,
             pool: None,
             workflow: None,
+            webhook: None,
         }
     }
 }

@@ -166,6 +166,10 @@ pub(crate) enum Body {
         tls: bool,
         warnings: Vec<&'static str>,
     },
+    WebhookSecret {
+        tenant: String,
+        secret: String,
+    },
     Workers {
         workers: Vec<WorkerView>,
     },

@@ -79,25 +79,35 @@ pub(crate) struct NotPurgedView {
     pub(crate) job: String,
     /// Null where nobody knows the job.
     pub(crate) phase: Option<&'static str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    webhook_pending: bool,
 }
 
 impl NotPurgedView {
     pub(crate) fn unknown(job: JobId) -> Self {
-        Self { job: job.to_string(), phase: None }
+        Self { job: job.to_string(), phase: None, webhook_pending: false }
     }
 
     pub(crate) fn in_phase(job: JobId, phase: Phase) -> Self {
-        Self { job: job.to_string(), phase: Some(phase.word()) }
+        Self { job: job.to_string(), phase: Some(phase.word()), webhook_pending: false }
+    }
+
+    pub(crate) fn awaiting_delivery(job: JobId, phase: Phase) -> Self {
+        Self { webhook_pending: true, ..Self::in_phase(job, phase) }
     }
 
     pub(crate) fn is_unfinished(&self) -> bool {
-        self.phase.is_some_and(|phase| phase != Phase::Succeeded.word())
+        !self.webhook_pending && self.phase.is_some_and(|phase| phase != Phase::Succeeded.word())
     }
 
     /// The reason in words.
     pub(crate) fn told(&self) -> String {
         match self.phase {
             None => format!("{}: there is no such job", self.job),
+            Some(_) if self.webhook_pending => {
+                let job = &self.job;
+                format!("{job}: its webhook is not delivered yet; wait, or `job delete {job}`")
+            }
             Some(_) if !self.is_unfinished() => {
                 let job = &self.job;
                 format!("{job}: it is kept and not archived yet; wait, or `job keep --undo {job}`")

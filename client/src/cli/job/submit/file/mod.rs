@@ -71,6 +71,7 @@ impl Row {
             &self.options;
         let texts = [&self.prompt, negative_prompt, tenant, idempotency_key].into_iter();
         let texts = texts.chain(&self.options.model_version).chain(&self.warnings);
+        let texts = texts.chain(&self.options.webhook);
         let texts = texts.map(String::as_str).chain(named.values().map(|(_, text)| text));
         let loras = loras.iter().map(|lora| lora.name.len() + LORA_BYTES);
         texts.map(str::len).chain(loras).sum()

@@ -36,6 +36,7 @@ const FIELDS: &[&str] = &[
     "cfg_scale",
     "filename",
     "control_image",
+    "webhook",
 ];
 /// Above 2^53, a float stands for several integers.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
@@ -92,6 +93,7 @@ impl Record {
         job.deadline = self.whole("deadline_s", u32::MAX)?.or(job.deadline);
         job.max_runtime = self.whole("max_runtime_s", u32::MAX)?.or(job.max_runtime);
         job.keep = self.flag("keep")?.unwrap_or(job.keep);
+        job.webhook = self.text("webhook")?.filter(|url| !url.is_empty()).or(job.webhook);
         job.raw_prompt = self.flag("raw_prompt")?.unwrap_or(job.raw_prompt);
         let control_image = self.text("control_image")?.filter(|path| !path.is_empty());
         job.named.control_image = control_image.map(PathBuf::from).or(job.named.control_image);
