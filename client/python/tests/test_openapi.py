@@ -27,7 +27,7 @@ TYPES = {
     "null": type(None),
 }
 STANDARD_HEADERS = re.compile("host|accept.*|connection|user-agent|authorization|content-.*")
-JOB_ROUTES = re.compile("/api/v1/(jobs|kept|artifacts|events|capabilities|usage)")
+JOB_ROUTES = re.compile("/api/v1/(jobs|kept|artifacts|events|capabilities|usage|webhooks)")
 
 UNUSED_ROUTES = {
     "delete /api/v1/jobs/{id}",  # The same as /cancel.
@@ -78,6 +78,9 @@ def call_everything(cluster, client, finished):
         for event in client.watch(job, previews=True):
             client.cancel(event.job)
     client.delete(job)
+    client.webhook_secret(tenant="app")
+    with pytest.raises(atelier.ConflictError, match="without a webhook"):
+        client.redeliver_webhook(finished)
     client.get(finished).images[0].pil()
     list(client.list(phase="failed", tenant="app", node=1, search="cat", pool="studio"))
     list(client.list(kept=True, pool="studio"))

@@ -18,6 +18,7 @@ from ._errors import (
     UnavailableError,
     UnknownOutcomeError,
     WaitTimeoutError,
+    WebhookVerificationError,
 )
 from ._fleet import Pool, Scaling, Usage, UsageRow
 from ._image import Image
@@ -41,6 +42,7 @@ from ._models import (
 from ._outputs import OutputFile, Outputs
 from ._request import new_job_id
 from ._warnings import AtelierWarning
+from ._webhooks import WebhookEvent, verify_webhook
 
 __version__ = "0.2.0"
 
@@ -83,7 +85,10 @@ __all__ = [
     "Usage",
     "UsageRow",
     "WaitTimeoutError",
+    "WebhookEvent",
+    "WebhookVerificationError",
     "WorkflowInfo",
     "WorkflowOptions",
     "new_job_id",
+    "verify_webhook",
 ]

@@ -243,6 +243,19 @@ class AsyncClient:
                 collected.extend(response[outcome])
         return result
 
+    async def webhook_secret(self, *, tenant: str | None = None) -> str:
+        """Returns the secret for `verify_webhook`. Another tenant's needs the role `admin`."""
+        if tenant == "":
+            raise ValueError("tenant is empty; leave it out for the key's tenant")
+        params = {"tenant": tenant} if tenant else {}
+        data = await _recent("webhooks", self._request("GET", "/webhooks/secret", params=params))
+        return str(data["secret"])
+
+    async def redeliver_webhook(self, job: Job | str) -> Job:
+        """Schedules another delivery. Raises `ConflictError` without a finished job's webhook."""
+        calling = self._runner.run(self._jobs.call("POST", id_of(job), "/redeliver"))
+        return await _recent("webhooks", calling)
+
     async def list(
         self,
         *,

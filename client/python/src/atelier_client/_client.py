@@ -89,6 +89,8 @@ class Client:
     cancel = _call(AsyncClient.cancel)
     keep = _call(AsyncClient.keep)
     delete = _call(AsyncClient.delete)
+    webhook_secret = _call(AsyncClient.webhook_secret)
+    redeliver_webhook = _call(AsyncClient.redeliver_webhook)
     list = _generator(AsyncClient.list)
     upload = _call(AsyncClient.upload)
     import_parameters = _call(AsyncClient.import_parameters)

@@ -82,6 +82,10 @@ class WaitTimeoutError(AtelierError, TimeoutError):
     """The job did not finish within `timeout`. It continues: `wait` for it or `cancel` it."""
 
 
+class WebhookVerificationError(AtelierError):
+    """A delivery is malformed, is not signed with the secret, or was not signed recently."""
+
+
 class JobError(AtelierError):
     """The job ended without images. `job` is its final state."""
 

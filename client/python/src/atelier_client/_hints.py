@@ -81,6 +81,7 @@ _ADVICE = {
     "resize_mode": "leave it out: an input image is scaled, and cropped at its centre",
     "output_type return_dict": "leave it out, and use job.images[0].pil(), .bytes or .save(path)",
     "callback callback_on_step_end callback_steps": "iterate over client.watch(job) for the steps",
+    "webhook_url callback_url": "use webhook=",
     "wait": "client.generate waits for the job, and client.submit does not",
     "timeout": "pass it to client.generate or client.wait; deadline_s= ends the job itself",
     "progress download": "pass it to client.generate, client.wait or client.map",

@@ -184,19 +184,7 @@ class Jobs:
             return cast(bytes, await self._transport.request("GET", path, expect))
 
     def parse(self, data: Any) -> Job:
-        return parse(
-            Job,
-            data,
-            images=[
-                Image(self._source(data["id"], index, it["media_type"]), it["seed"], it["digest"])
-                for index, it in enumerate(data["images"])
-                if it["media_type"] in _IMAGE_TYPES
-            ],
-            workflow=parse(WorkflowInfo, data["workflow"]) if data.get("workflow") else None,
-            warnings=[parse(JobWarning, it) for it in data["warnings"]],
-            failed_attempts=[parse(FailedAttempt, it) for it in data["failed_attempts"]],
-            loras={it["name"]: it.get("weight", 1.0) for it in data.get("loras", [])},
-        )
+        return parse_job(data, self._source)
 
     def _parse_event(self, name: str, data: Any) -> Event:
         job, preview = self.parse(data["job"]), None
@@ -205,6 +193,23 @@ class Jobs:
             png = base64.b64decode(data["preview"].partition(",")[2])
             preview = Image(png, (job.seed + progress.image) % 2**64)
         return Event(cast(EventType, name), job, progress, preview)
+
+
+def parse_job(data: Any, source: Callable[[str, int, str], Download]) -> Job:
+    """Builds a job. `source` takes its id, and an image's index and media type."""
+    return parse(
+        Job,
+        data,
+        images=[
+            Image(source(data["id"], index, it["media_type"]), it["seed"], it["digest"])
+            for index, it in enumerate(data["images"])
+            if it["media_type"] in _IMAGE_TYPES
+        ],
+        workflow=parse(WorkflowInfo, data["workflow"]) if data.get("workflow") else None,
+        warnings=[parse(JobWarning, it) for it in data["warnings"]],
+        failed_attempts=[parse(FailedAttempt, it) for it in data["failed_attempts"]],
+        loras={it["name"]: it.get("weight", 1.0) for it in data.get("loras", [])},
+    )
 
 
 async def within(timeout: float | None, job_id: str, wait: Callable[[], Awaitable[T]]) -> T:

@@ -83,6 +83,11 @@ class Job:
     retry_at_ms: int
     deadline_ms: int
     max_runtime_s: int
+    webhook: str | None = None
+    webhook_state: Literal["waiting", "pending", "delivered", "failed"] | None = None
+    """`waiting` until the job ends, then `pending` while the delivery is attempted."""
+    webhook_error: str | None = None
+    """Why the latest attempt failed, such as `http_503`, `timeout` or `unreachable`."""
     pool: str | None = None
     workflow: WorkflowInfo | None = None
     """Set for a workflow, whose `prompt` is empty and whose size, steps and seed are 0."""
@@ -290,6 +295,8 @@ class Options(TypedDict, total=False):
     max_runtime_s: int | None
     keep: bool | None
     """Stars the job, so that it does not expire. With object storage, it is archived there."""
+    webhook: str | None
+    """A URL under `webhooks.allow` that gets a POST when the job ends. See `verify_webhook`."""
     id: str | None
     """A ULID, as from `new_job_id`. Repeating the request with it returns the same job."""
     idempotency_key: str | None
@@ -312,6 +319,7 @@ class WorkflowOptions(TypedDict, total=False):
     deadline_s: int | None
     max_runtime_s: int | None
     keep: bool | None
+    webhook: str | None
     id: str | None
     idempotency_key: str | None
 
