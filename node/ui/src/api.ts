@@ -219,7 +219,7 @@ export const getCapabilities = () => call<Takes>("/api/v1/capabilities");
 export const getRegions = () => call<Regions>("/api/v1/regions");
 export const getFindings = () => call<Findings>("/api/v1/findings");
 
-export function setConfig(set: Record<string, SettingValue | string>, version: number, why: string): Promise<Config> {
+export function setConfig(set: Record<string, SettingValue | string | string[]>, version: number, why: string): Promise<Config> {
   return send("PATCH", "/api/v1/config", { set, expect_version: version, why });
 }
 

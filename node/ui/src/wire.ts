@@ -22,6 +22,7 @@ export type Config = Schemas["Config"];
 export type ConfigVersion = Schemas["ConfigVersion"];
 export type Finding = Schemas["Finding"];
 export type Findings = Schemas["Findings"];
+export type ListSetting = Schemas["ListSetting"];
 export type Member = Schemas["Member"];
 export type ModelVersion = Schemas["ModelVersion"];
 export type NodeModel = Schemas["NodeModel"];

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { drainMember, pauseQueue, quoted, setConfig, transferLeader, undoConfig } from "./cli";
+import { drainMember, listValue, pauseQueue, quoted, setConfig, transferLeader, undoConfig } from "./cli";
 
 it("words reach the command as they are typed", () => {
   expect(["new", "new disks", "", "it's", `say "no"`, "costs $5", "late!"].map(quoted)).toEqual([
@@ -19,4 +19,9 @@ it("each act is the line that the command line knows", () => {
   expect(setConfig({ "queue.jobs_max": 5_000 }, 3, "")).toBe("atelier config set queue.jobs_max=5000 --expect-version 3");
   expect(setConfig({ "queue.paused": null }, 0, "")).toBe("atelier config set queue.paused=default --expect-version 0");
   expect(undoConfig(4, "takes version 4 back")).toBe('atelier config undo --expect-version 4 --reason "takes version 4 back"');
+});
+
+it("a list is written as JSON where commas would be misread", () => {
+  const lists = [[], ["a", "b"], ["Acme Co., Ltd."], ["default"], ["[a]"]];
+  expect(lists.map(listValue)).toEqual(["default", "a,b", '["Acme Co., Ltd."]', '["default"]', '["[a]"]']);
 });

@@ -36,6 +36,12 @@ export function setConfig(set: Record<string, SettingValue | string | null>, ver
   return line("config", "set", ...pairs, "--expect-version", String(version), ...reason(why));
 }
 
+/** The value of a list setting. It is JSON if an item would otherwise be misread. */
+export function listValue(items: string[]): string {
+  if (items.some((item) => /,|^\[|^default$/.test(item))) return JSON.stringify(items);
+  return items.join(",") || "default";
+}
+
 export function undoConfig(version: number, why: string): string {
   return line("config", "undo", "--expect-version", String(version), ...reason(why));
 }
@@ -55,6 +61,10 @@ export function rollBack(why: string): string {
 
 export function changeJob(action: "cancel" | "retry" | "keep" | "keep --undo", id: string): string {
   return line("job", action, id);
+}
+
+export function redeliverWebhook(id: string): string {
+  return line("webhook", "redeliver", id);
 }
 
 export function backUp(full: boolean): string {

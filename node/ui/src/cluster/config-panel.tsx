@@ -5,8 +5,9 @@ import { may } from "../access";
 import { clusterNow } from "../api";
 import { count, moment } from "../format";
 import { locale, t } from "../texts";
-import type { Config, ConfigVersion, Setting, SettingChange, SettingValue } from "../wire";
+import type { Config, ConfigVersion, ListSetting, Setting, SettingChange, SettingValue } from "../wire";
 import { askSetting, askUndo, word } from "./acts";
+import { ListRow } from "./list-setting";
 import { Panel, Table } from "./panel";
 import { config, history } from "./state";
 
@@ -28,13 +29,18 @@ export function ConfigPanel() {
   return (
     <Panel id="config" title={t.value.configTitle} source={config} aside={aside}>
       {(told) => {
-        const shown = told.settings.filter((one) => matches(one, search) && (!onlyChanged || one.value !== one.default));
+        // An older node sends no lists.
+        const all = [...told.settings, ...(told.lists ?? [])];
+        const shown = all.filter((one) => matches(one, search) && (!onlyChanged || isChanged(one)));
         if (shown.length === 0) return <p class="empty">{search ? t.value.noSettingFound : t.value.allDefault}</p>;
         return [...new Set(shown.map(groupOf))].map((group) => (
           <div key={group}>
             <h3>{group}</h3>
             <Table label={group} head={<Head />} listed>
-              {shown.filter((one) => groupOf(one) === group).map((one) => <Row key={one.key} told={told} setting={one} />)}
+              {shown.filter((one) => groupOf(one) === group).map((one) =>
+                "items" in one
+                  ? <ListRow key={one.key} list={one} version={told.version} />
+                  : <Row key={one.key} told={told} setting={one} />)}
             </Table>
           </div>
         ));
@@ -43,11 +49,15 @@ export function ConfigPanel() {
   );
 }
 
-function groupOf({ key }: Setting): string {
+function isChanged(setting: Setting | ListSetting): boolean {
+  return "items" in setting ? setting.items.length > 0 : setting.value !== setting.default;
+}
+
+function groupOf({ key }: Setting | ListSetting): string {
   return t.value.settingGroup(key.split(".")[0] ?? key);
 }
 
-function matches(setting: Setting, search: string): boolean {
+function matches(setting: Setting | ListSetting, search: string): boolean {
   const text = [setting.key, groupOf(setting), t.value.settingAbout(setting.key) ?? setting.about].join(" ").toLowerCase();
   return search.toLowerCase().split(/\s+/).every((part) => text.includes(part));
 }

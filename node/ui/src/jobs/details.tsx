@@ -23,6 +23,7 @@ import { JobActions } from "./actions";
 import { JobsLink } from "./link";
 import { Status } from "./status";
 import { Timeline } from "./timeline";
+import { Webhook } from "./webhook";
 
 const ACTIVE_REFRESH_MS = 2_000;
 /** Reading a purged or unknown job costs a request to the bucket. */
@@ -56,7 +57,7 @@ export function JobDetails({ id }: { id: string }) {
           {t.value.jobNotFound}
         </p>
       ) : (
-        <Loaded source={source}>{(job) => <Content job={job} />}</Loaded>
+        <Loaded source={source}>{(job) => <Content job={job} source={source} />}</Loaded>
       )}
       <Confirmation />
     </div>
@@ -66,11 +67,14 @@ export function JobDetails({ id }: { id: string }) {
 function refreshMs({ data, problem }: Seen<Job>): number {
   const isSettled = problem
     ? [400, 404].includes(problem.status)
-    : data && data.finished_ms > 0 && !(data.archive === "pending" && hasStorage.value);
+    : data &&
+      data.finished_ms > 0 &&
+      data.webhook_state !== "pending" &&
+      !(data.archive === "pending" && hasStorage.value);
   return isSettled ? SETTLED_REFRESH_MS : ACTIVE_REFRESH_MS;
 }
 
-function Content({ job }: { job: Job }) {
+function Content({ job, source }: { job: Job; source: Source<Job> }) {
   const tiles = tilesOf(job);
   return (
     <>
@@ -81,6 +85,7 @@ function Content({ job }: { job: Job }) {
           <Section id="job-timeline" title={t.value.jobTimeline}>
             <Timeline job={job} />
           </Section>
+          {job.webhook && <Webhook job={job} onChange={(changed) => source.set(changed)} />}
           {tiles.length > 0 && (
             <Section
               id="job-images"

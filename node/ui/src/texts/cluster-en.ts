@@ -18,15 +18,19 @@ const ROLES: Record<string, string> = {
 
 const SETTING_GROUPS: Record<string, string> = {
   archive: "Archive",
+  comfy: "Pools",
   health: "Worker health",
   jobs: "Jobs",
+  labels: "Image labels",
   limits: "Limits of API keys",
   members: "Members",
   models: "Models",
+  pools: "Pools",
   queue: "Queue",
   regions: "Regions",
   retention: "Retention",
   scaling: "Scaling",
+  webhooks: "Webhooks",
 };
 
 export const clusterEn = {
@@ -137,5 +141,7 @@ export const clusterEn = {
   // Settings.
   searchSettings: "Search settings",
   noSettingFound: "No setting matches.",
+  settingTextHint: "Leave it empty for the default.",
+  settingListHint: "One item per line. Leave it empty for the default.",
   settingGroup: (prefix: string) => SETTING_GROUPS[prefix] ?? "Other",
 };

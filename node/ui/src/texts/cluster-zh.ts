@@ -20,15 +20,19 @@ const ROLES: Record<string, string> = {
 
 const SETTING_GROUPS: Record<string, string> = {
   archive: "归档",
+  comfy: "池",
   health: "工作节点健康",
   jobs: "任务",
+  labels: "图片标识",
   limits: "API 密钥限额",
   members: "成员",
   models: "模型",
+  pools: "池",
   queue: "队列",
   regions: "区域",
   retention: "保留期限",
   scaling: "扩缩容",
+  webhooks: "Webhook 回调",
 };
 
 export const clusterZh: typeof clusterEn = {
@@ -128,5 +132,7 @@ export const clusterZh: typeof clusterEn = {
   // Settings.
   searchSettings: "搜索设置",
   noSettingFound: "没有匹配的设置。",
+  settingTextHint: "留空则使用默认值。",
+  settingListHint: "每行一项。留空则使用默认值。",
   settingGroup: (prefix) => SETTING_GROUPS[prefix] ?? "其他",
 };

@@ -1,7 +1,22 @@
-/** English texts for selecting and cancelling jobs in the job table. */
+/** English texts for selecting and cancelling jobs in the job table, and for webhooks. */
 
 const number = (n: number) => n.toLocaleString("en");
 const jobs = (n: number) => (n === 1 ? "1 job" : `${number(n)} jobs`);
+
+const WEBHOOK_STATES: Record<string, string> = {
+  waiting: "Waiting for the job to end",
+  pending: "Delivery pending",
+  delivered: "Delivered",
+  failed: "Not delivered; no further attempts",
+};
+
+const WEBHOOK_ERRORS: Record<string, string> = {
+  timeout: "the receiver did not respond in time",
+  unreachable: "the receiver could not be reached",
+  tls: "the TLS handshake failed; check the receiver's certificate",
+  not_allowed: "the setting webhooks.allow no longer covers this URL",
+  no_cluster_token: "the leader has no cluster_token to sign with",
+};
 
 export const jobsEn = {
   jobThumbnail: "Image",
@@ -22,4 +37,10 @@ export const jobsEn = {
   jobsCancelled: (n: number) => `Cancelled ${jobs(n)}.`,
   jobsHadFinished: (n: number) => `${jobs(n)} had already finished.`,
   jobsLeft: (n: number) => `Not cancelled, and still selected: ${jobs(n)}.`,
+  webhookTitle: "Webhook",
+  webhookState: (state: string) => WEBHOOK_STATES[state] ?? `Unknown state: ${state}`,
+  webhookError: (code: string) =>
+    `Last attempt: ${WEBHOOK_ERRORS[code] ?? code.replace(/^http_/, "the receiver returned HTTP ")}.`,
+  webhookRedeliver: "Deliver again",
+  webhookRedeliverEffect: "The event is sent again now, with the same webhook-id.",
 };

@@ -30,3 +30,13 @@ it("settings are told of in Chinese, and one that is too new in the peer's words
 it("both take the same parameters", () => {
   for (const key of Object.keys(en) as (keyof typeof en)[]) expect(typeof zh[key], key).toBe(typeof en[key]);
 });
+
+it("a webhook's error is put into words, and an unknown one keeps its code", () => {
+  for (const texts of [en, zh]) {
+    expect(texts.webhookError("http_503")).toContain("HTTP 503");
+    expect(texts.webhookError("added_later")).toContain("added_later");
+    for (const code of ["timeout", "unreachable", "tls", "not_allowed", "no_cluster_token"]) {
+      expect(texts.webhookError(code)).not.toContain(code);
+    }
+  }
+});

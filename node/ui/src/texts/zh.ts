@@ -22,6 +22,7 @@ import { warningInChinese } from "./warnings";
 const settings: Record<string, string> = {
   "archive.backlog_max": "最多可有多少个已成功的任务等待归档；达到后，新的保留请求会被拒绝",
   "archive.keep": "把该租户每个新任务的结果归档到对象存储",
+  "comfy.pool": "根路径和 /api 下的 ComfyUI 路由所使用的池；留空：唯一的 ComfyUI 池",
   "health.breaker_failures": "连续失败多少次尝试后打开工作节点的熔断器；0：从不",
   "health.breaker_open_s": "退出调度或过慢的工作节点等待多久后接受探测",
   "health.breaker_successes": "连续多少次探测或检查成功后节点恢复调度",
@@ -36,12 +37,15 @@ const settings: Record<string, string> = {
   "jobs.deadline_s": "任务未指明期限时，自接受起多久未完成即算失败；0：不限",
   "jobs.max_runtime_s": "任务未指明时限时，一次尝试最长的时间；0：不限",
   "jobs.torch_noise": "默认使用 torch 噪声，使同一种子生成与 ComfyUI 和 diffusers 相同的图片",
+  "labels.generated": "在每张新图片的 XMP 中写入 IPTC 来源类型，标明它由模型生成",
+  "labels.producer": "服务提供者的名称或编码，用于添加 GB 45438-2025 的隐式标识；需要开启 labels.generated",
   "limits.images_per_day": "此名称的 API 密钥每天（UTC）最多可请求的图片数；0：不限",
   "limits.jobs_per_minute": "此名称的 API 密钥每分钟最多可提交的任务数；0：不限",
   "members.ephemeral_ttl_s": "临时工作节点失去响应多久后被移除",
   "models.allow_mixed": "允许每个节点使用自己配置的模型；相同的请求可能因此得到不同的图片",
   "models.slowdown_percent_max": "候选版本的试生成比稳定版本慢出此比例时回滚；0：从不",
   "models.transfer_mb_per_s": "每个节点获取模型文件的最高速率；0：不限",
+  "pools.tenants": "可使用该池的租户，或 *；留空：ComfyUI 池仅限 default，openai-images 池不限",
   "queue.ageing_jobs": "每派发多少次，等待中的任务升高一级优先级；0：从不",
   "queue.jobs_max": "最多可等待的任务数；超出的会被拒绝，并告知何时重试",
   "queue.paused": "不再派发任务；新任务仍被接受，进行中的继续",
@@ -57,10 +61,13 @@ const settings: Record<string, string> = {
   "stars.jobs_max": "没有对象存储时，所有租户合计最多可为多少个任务加星；0：不允许",
   "stars.mb_max": "没有对象存储时，所有租户加星任务的结果总大小；0：不允许",
   "uploads.tenant_mb_max": "一个租户的输入图片在一个节点上存储后的总大小；0：只受节点可用空间的限制",
+  "webhooks.allow": "Webhook 可使用的 URL 前缀，例如 https://app.example.com/hooks；留空：全部禁止",
+  "webhooks.public_url": "集群的 URL，用于 Webhook 正文中的链接；留空：链接只含路径",
+  "webhooks.tenant_pending_max": "一个租户最多可有多少个 Webhook 尚待投递的任务，含未结束的任务",
 };
 
-/** Settings whose keys end in the name of a tenant or an API key. */
-const NAMED = ["queue.weight", "archive.keep", "limits.images_per_day", "limits.jobs_per_minute"];
+/** Settings whose keys end in the name of a tenant, an API key or a pool. */
+const NAMED = ["queue.weight", "archive.keep", "limits.images_per_day", "limits.jobs_per_minute", "pools.tenants"];
 
 const units: Record<string, string> = {
   attempts: "次",

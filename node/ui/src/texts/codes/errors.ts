@@ -1,4 +1,4 @@
-/** Chinese for the codes in `node/api/src/messages/errors.rs` and `pools.rs`. */
+/** Chinese for the codes in `node/api/src/messages/errors.rs`, `pools.rs` and `webhooks.rs`. */
 
 export const errors: Record<string, string> = {
   // Requests for images.
@@ -390,4 +390,16 @@ export const errors: Record<string, string> = {
   archive_damaged: "归档对象 {object} 已丢失或损坏；请在对象存储中恢复它",
   backup_failed: "备份失败（{reason}）",
   mark_not_kept: "此节点已不再保留日志条目 {index} 处的状态；请重新放置标记",
+
+  // Webhooks.
+  webhooks_need_level: "Webhook 需要功能级别 {needed}，而集群处于级别 {level}",
+  webhooks_need_token:
+    "Webhook 的签名密钥由集群令牌派生，而此节点没有令牌；请在每个节点上设置 cluster_token",
+  webhook_not_allowed:
+    "webhook：此 URL 不在设置 webhooks.allow 允许的范围内；请让管理员添加其协议、主机、端口和路径",
+  tenant_webhooks_full:
+    "该租户未送达的 Webhook 已达到 webhooks.tenant_pending_max 的上限；请检查接收方，稍后重试",
+  cluster_webhooks_full: "集群已有 {limit} 个未送达的 Webhook，达到上限；请稍后重试",
+  webhook_missing: "任务 {job} 提交时未指定 Webhook",
+  webhook_not_due: "任务 {job} 尚未结束；其 Webhook 将在结束时投递",
 };

@@ -12,6 +12,7 @@ export const findings: Record<string, string> = {
   check_certificate: "证书",
   check_backup: "备份",
   check_archive: "归档",
+  check_webhooks: "Webhook 回调",
   check_engine: "引擎",
   check_device: "设备",
   check_model: "模型",
@@ -89,6 +90,10 @@ export const findings: Record<string, string> = {
   archive_needs_level: "在功能级别 {level}，只有旧版本的节点会归档；本节点需要级别 {needed}",
   fix_archive_level: "请升级或移除其余成员；等待归档的任务不会被清除",
   fix_archive_storage: "请在每个节点上设置 storage.url，并依次重启",
+  webhooks_current: "没有等待投递的 Webhook",
+  webhook_backlog: "{count} 个 Webhook 等待投递；最早的已等待 {minutes} 分钟",
+  webhook_attempt_failed: "最近一次向 {origin} 投递失败：{reason}",
+  fix_webhooks: "请修复接收方，并确认 webhooks.allow 包含它；重试会持续 24 小时",
 
   // Backups.
   backup_none: "{directory} 中尚无备份",
