@@ -80,6 +80,9 @@ const FEATURE_PATHS: &[&str] = &[
     "operator list a pool's tenants", "a pool refuses a tenant", "a workflow succeeds", "a workflow is declined",
     "no worker has a workflow's model", "a workflow has two copies", "a workflow's result is read",
     "a kept workflow is purged", "a restored workflow ends", "a job is leased in advance",
+    "a succeeded job is delivered", "a failed job is delivered", "a cancelled job is delivered",
+    "a webhook's receiver hangs", "a webhook's response is lost", "a redelivery is requested",
+    "a deletion cancels a delivery", "a pending webhook outlasts a purge", "a pending webhook outlasts its leader",
 ];
 
 /// Each feature, and the paths of which one shows that a run has used it.

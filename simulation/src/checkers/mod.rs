@@ -46,6 +46,7 @@
 //! | usage | the totals count each succeeded job and its images once | I41 | `fleet` |
 //! | retention | a greedy tenant costs the others no result, and cancelled jobs displace none | I42 | `retention` |
 //! | stars | without a bucket, a starred job is never purged, stays within the limit and is no backlog | I55 | `stars` |
+//! | webhooks | a committed end is signed, and acknowledged before its job is marked or purged | I56 | `webhooks` |
 //! | capacity | a job that is too large is charged to nobody, and fails only if it fits nowhere | I43 | `capacity` |
 //! | workflow result | a workflow has the result that its request and inputs determine | I52 | `pools` |
 //! | declines | a workflow fails for a missing model only if no worker of its pool has it | I53 | `pools` |
@@ -85,6 +86,7 @@ pub(crate) mod stars;
 pub(crate) mod storage;
 pub mod versions;
 pub mod watches;
+pub(crate) mod webhooks;
 pub(crate) mod workers;
 
 use crate::history::{Fact, Record};

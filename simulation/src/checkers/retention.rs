@@ -30,11 +30,13 @@ impl Retention {
         command: &Command,
         (before, after): (&'a State, &State),
     ) -> Result<Vec<&'a Job>, String> {
-        // The leader may also have counted a job that was starred after it chose a slice.
-        let is_starred = matches!(command.action(), Command::SetArchiveOf(..))
-            && after.uses_stars()
-            && after.protected_count() > before.protected_count();
-        self.manually_purged += usize::from(is_starred);
+        // The leader may also have counted a job that was then starred or redelivered.
+        let may_protect = match command.action() {
+            Command::SetArchiveOf(..) => after.uses_stars(),
+            action => matches!(action, Command::SetDelivery(_)),
+        };
+        let is_protected = may_protect && after.protected_count() > before.protected_count();
+        self.manually_purged += usize::from(is_protected);
         let Some(jobs) = command.removed_jobs() else { return Ok(Vec::new()) };
         let gone = jobs.iter().filter(|id| after.job(**id).is_none());
         let gone = gone.filter_map(|id| before.job(*id)).filter(|job| !job.submit.is_transient());
@@ -44,7 +46,7 @@ impl Retention {
         let is_result = |job: &Job| {
             matches!(job.phase, Phase::Succeeded | Phase::Failed)
                 && !job.submit.is_transient()
-                && !job.awaits_archiving()
+                && after.can_purge(job)
         };
         let results = after.jobs().filter(|(_, job)| is_result(job)).count();
         let limit = before.settings().retention_jobs();

@@ -13,6 +13,7 @@ use super::regeneration::Deleted;
 use super::rest::Machine;
 use super::results::Finished;
 use super::sites::Site;
+use super::webhooks;
 use atelier_client::Client;
 use atelier_ports::Log;
 use atelier_ports::view::View;
@@ -56,6 +57,7 @@ pub(super) struct Ledger {
     pub(super) impaired: Vec<(u64, u64, Option<Site>)>,
     /// The machine whose model returned the first embedding.
     pub(super) first_embedder: Option<u64>,
+    pub(super) webhooks: webhooks::Record,
     /// What must end before the cluster has converged.
     pending: Vec<String>,
 }

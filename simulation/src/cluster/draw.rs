@@ -4,7 +4,7 @@
 //! draws from numbers of its own: what one draws more disturbs no other.
 
 use super::plan::{Act, ActKind, Fault, FaultKind, Plan, Shape, Wish};
-use super::{busy, deeds, fleet, greedy, pools, sites, sizes, versions};
+use super::{busy, deeds, fleet, greedy, pools, sites, sizes, versions, webhooks};
 use crate::world::{Damage, Rng, Trouble};
 use atelier_state::limits::{FEATURES, FEATURES_FIRST};
 
@@ -19,7 +19,8 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 impl Plan {
     /// Draws the plan of a seed: five minutes of faults.
     pub fn of(seed: u64) -> Plan {
-        pools::draw(&mut Rng::of(seed, "cluster pool"), Plan::without_pool(seed))
+        let plan = pools::draw(&mut Rng::of(seed, "cluster pool"), Plan::without_pool(seed));
+        webhooks::draw(&mut Rng::of(seed, "cluster webhooks"), plan)
     }
 
     fn without_pool(seed: u64) -> Plan {

@@ -37,6 +37,8 @@ const SWITCHING: Duration = Duration::from_millis(1_500);
 pub(super) const LARGE: &str = "poster";
 /// Ten of these fill the smallest image store.
 const LARGE_BYTES: usize = 110_000;
+/// Until the faults end, an engine refuses a job with this word in its prompt.
+pub(super) const REFUSED_JOB: &str = "gibberish";
 /// The first work number of the probes of health checks and rollouts.
 const PROBES: u64 = 1 << 62;
 
@@ -342,6 +344,12 @@ impl Engine for HostEngine {
                 self.device.begin(request.parameters);
                 let message = format!("{MADE}: {TOO_LARGE}: it needs {needed} bytes, of {spare}");
                 return Err(WorkError::too_large(message, needed - spare));
+            }
+            let mut words = request.parameters.windows(REFUSED_JOB.len());
+            let is_refused = words.any(|word| word == REFUSED_JOB.as_bytes());
+            if is_refused && !self.device.is_healed.load(Ordering::SeqCst) {
+                self.device.begin(request.parameters);
+                return Err(EngineError::Refused(format!("{MADE}: an invalid prompt")).into());
             }
             let result = self.generate(request, events, stop).await;
             self.device.note_outcome(&result);

@@ -8,7 +8,7 @@ use super::operator::configure;
 use super::plan::{Act, ActKind, Plan};
 use super::rest::{Broken, id_in_state};
 use super::sites::allows_deed;
-use super::{clients, orders, sizes};
+use super::{clients, orders, sizes, webhooks};
 use crate::checkers::capacity;
 use crate::checkers::retention::Retention;
 use crate::checkers::stars::{self, Stars};
@@ -58,6 +58,8 @@ pub enum FloodKind {
     Oversized,
     /// Jobs that are starred, at submission or afterwards, in a plan without a bucket.
     Starred,
+    /// Jobs with a webhook. Some fail, and some are cancelled, deleted or redelivered.
+    Webhooks,
 }
 
 impl Flood {
@@ -145,6 +147,12 @@ impl Plan {
         })
     }
 
+    /// Lists the numbers of the jobs with a webhook.
+    pub(super) fn webhook_jobs(&self) -> impl Iterator<Item = u64> {
+        let floods = self.floods().filter(|flood| flood.kind == FloodKind::Webhooks);
+        floods.flat_map(|flood| FIRST + flood.first..FIRST + flood.first + flood.jobs)
+    }
+
     /// Returns a limit that holds all jobs of the other tenants, and leaves the greedy tenant as
     /// many as the largest of them has.
     fn retention_jobs(&self) -> u64 {
@@ -166,9 +174,13 @@ impl Plan {
     }
 
     pub(super) fn check_retention(&self) -> Result<(), String> {
+        let is_tight = self.features().contains(&Feature::TightRetention);
+        if !is_tight && self.webhook_jobs().next().is_some() {
+            return Err("a flood of \"webhooks\" needs the feature \"tight_retention\"".into());
+        }
         let is_allowed = self.wishes.iter().all(|wish| wish.cancel_ms == 0)
             && self.deeds.iter().all(|deed| allows_deed(deed.kind));
-        match is_allowed || !self.features().contains(&Feature::TightRetention) {
+        match is_allowed || !is_tight {
             true => Ok(()),
             false => Err("\"tight_retention\" allows no cancel_ms and no deed on settings".into()),
         }
@@ -203,6 +215,7 @@ pub(super) async fn submit(context: &Context, Flood { first, jobs, kind }: Flood
     let numbers = FIRST + first..FIRST + first + jobs;
     let subject = match kind {
         FloodKind::Images | FloodKind::Cancelled | FloodKind::Starred => "thumbnail",
+        FloodKind::Webhooks => return webhooks::submit(context, numbers).await.unwrap_or(()),
         // Below this level, a job that is too large uses up its attempts.
         _ if context.newest().is_none_or(|view| view.state.features() < features::CAUSES) => return,
         FloodKind::Large => sizes::LARGE_JOB,
@@ -261,7 +274,7 @@ pub(super) fn rests(context: &Context) -> Result<(), String> {
     if let Some(job) = images().find(is_due) {
         return Err(format!("job {} of {} has not ended", job.id(), job.submit.tenant));
     }
-    let retained = images().filter(|job| job.can_be_purged()).count() as u64;
+    let retained = images().filter(|job| view.state.can_purge(job)).count() as u64;
     let limit = context.plan.retention_jobs();
     match retained > limit && context.setup.has(Feature::TightRetention) {
         true => Err(format!("{retained} jobs are retained, and the limit is {limit}")),
@@ -279,7 +292,8 @@ pub(super) fn judge(context: &Context) -> Result<(), Broken> {
         DeedKind::Workflow { workflow } if workflow.purge => Some(id_in_state(workflow.job())),
         _ => None,
     });
-    let manual = manual.chain(context.plan.regenerated_jobs().map(id_in_state));
+    let deleted = context.plan.webhook_jobs().filter(|job| webhooks::is_deleted(*job));
+    let manual = manual.chain(context.plan.regenerated_jobs().chain(deleted).map(id_in_state));
     let mut retention = Retention::new(Key::Greedy.name(), manual.collect());
     let (mut state, mut stars) = (State::new(), context.plan.has_stars().then(Stars::default));
     for (index, entry) in (1..).zip(context.onlooker.log(view.applied)) {

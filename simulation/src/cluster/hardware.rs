@@ -12,6 +12,7 @@ use super::loaded::Loaded;
 use super::plan::Shape;
 use super::pools::server::PoolEngine;
 use super::sites::{LEARNER, Site};
+use super::webhooks::Receiver;
 use super::{sizes, versions};
 use crate::world::{Failure, SimulatedDisk, SimulatedEntropy};
 use atelier_engine::port::Engine;
@@ -44,6 +45,7 @@ pub(crate) struct Setup {
     /// The cluster's number, where several use the bucket and the scratch directory.
     pub(super) cluster: u64,
     pub(super) keyring: Arc<Keyring>,
+    pub(super) receiver: Receiver,
 }
 
 impl Setup {
@@ -205,6 +207,7 @@ impl Hardware {
     pub(super) fn overrides(&self, life: u64) -> Overrides {
         let (mut overrides, busy) = (Overrides::default(), self.shape.busy);
         overrides.upstream = self.upstream(life);
+        overrides.webhooks = Some(self.setup.receiver.line());
         overrides.unnamed_kept = busy.map(|it| Duration::from_millis(it.unnamed_kept_ms));
         overrides.collect_every = busy.map(|it| Duration::from_millis(it.collect_ms));
         overrides

@@ -60,6 +60,7 @@ mod sizes;
 mod swarm;
 mod tasks;
 mod versions;
+mod webhooks;
 mod words;
 
 pub use bucket::BucketFault;

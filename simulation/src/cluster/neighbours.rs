@@ -15,6 +15,7 @@ use super::network::{Network, SimulatedDial};
 use super::plan::Shape;
 use super::pools::client::check_restored;
 use super::rest::{Broken, id_in_state};
+use super::webhooks::Receiver;
 use super::{Since, backups, orders};
 use crate::checkers::pools::POOL;
 use atelier_backup::{Backup, BucketError, RestoreError, RestoreTarget, restore_into};
@@ -149,7 +150,9 @@ impl<'a> Neighbour<'a> {
             step_ms: 5,
             ..live.clone()
         };
-        let setup = Setup { features: Vec::new(), cluster: number, ..context.setup.clone() };
+        // A restored copy has the backup's webhooks, but its jobs may end differently.
+        let (features, receiver) = (Vec::new(), Receiver::default());
+        let setup = Setup { features, receiver, cluster: number, ..context.setup.clone() };
         let hardware = Hardware::new(1, &shape, &setup, None, HostClock::new(since.clone()));
         hardware.device.heal();
         let network = Network::new(seed, Chronicle::new(since));
@@ -172,7 +175,8 @@ impl<'a> Neighbour<'a> {
     async fn start(&mut self) -> Result<(), String> {
         let dial = Arc::new(SimulatedDial { network: self.network.clone(), from: address(1) });
         let (config, outside) = (self.hardware.config(1), self.hardware.outside(1, dial));
-        let started = self.group.member(Peer::start(&config, outside, None)).await;
+        let start = Peer::start_with(&config, outside, None, self.hardware.overrides(1));
+        let started = self.group.member(start).await;
         let peer =
             self.peer.insert(started.map_err(|error| format!("it does not start: {error}"))?);
         self.network.join(address(1), peer.routes(), self.group.clone());

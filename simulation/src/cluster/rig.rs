@@ -25,6 +25,7 @@ use super::versions::{self, Defect};
 use super::{Plant, Run, Since};
 use super::{
     backups, deeds, greedy, intruder, neighbours, orders, pools, regeneration, results, tasks,
+    webhooks,
 };
 use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
@@ -78,6 +79,7 @@ impl Rig {
         let context =
             Arc::new(Context { plan, setup, network, operator, hosts, onlooker, origin, ledger });
         prepare(&context);
+        context.setup.receiver.start(&context);
         Rig {
             sites: SiteMonitor::new(&context),
             fleet: FleetMonitor::default(),
@@ -145,6 +147,7 @@ impl Rig {
         self.converge().await?;
         pools::judge(&context).await?;
         self.converge().await?;
+        webhooks::judge(&context)?;
         greedy::judge(&context)?;
         self.rest().judge_members(self.desk.belongs())?;
         self.rest().judge()?;
@@ -196,6 +199,7 @@ impl Rig {
             let rests = rests.and_then(|()| fleet::rests(&self.context));
             let rests = rests.and_then(|()| pools::rests(&self.context));
             let rests = rests.and_then(|()| greedy::rests(&self.context));
+            let rests = rests.and_then(|()| webhooks::rests(&self.context));
             let Err(why) = rests.and_then(sites_rest) else { return Ok(()) };
             if Instant::now() >= rest_by {
                 return Err(("liveness", self.context.onlooker.explained(why)));

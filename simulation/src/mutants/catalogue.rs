@@ -125,6 +125,12 @@ const FEATURE_BUGS: &[Entry] = &[
         "a tenant stars more jobs than its limit allows"),
     feature("stars-count-as-backlog", FeatureBug::StarsCountAsBacklog,
         "starred jobs look like a stalled archive in a cluster without a bucket"),
+    feature("undelivered-job-purged", FeatureBug::UndeliveredJobPurged,
+        "retention purges a job whose webhook is pending"),
+    feature("webhook-marked-before-delivery", FeatureBug::WebhookMarkedBeforeDelivery,
+        "the leader marks a webhook as delivered, and sends it afterwards"),
+    feature("webhook-backlog-lost-at-failover", FeatureBug::WebhookBacklogLostAtFailover,
+        "a new leader delivers only the webhooks of jobs that end in its own term"),
 ];
 
 /// The bugs of the queue, the log and the client library. [`all`] also lists the others.

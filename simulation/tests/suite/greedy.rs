@@ -30,6 +30,22 @@ fn stars_outlast_retention_within_their_limit() {
 }
 
 #[test]
+fn webhooks_outlast_a_failover_retention_and_a_failing_receiver() {
+    let paths = [
+        "a succeeded job is delivered",
+        "a failed job is delivered",
+        "a cancelled job is delivered",
+        "a webhook's receiver hangs",
+        "a webhook's response is lost",
+        "a redelivery is requested",
+        "a deletion cancels a delivery",
+        "a pending webhook outlasts a purge",
+        "a pending webhook outlasts its leader",
+    ];
+    assert_reaches(include_str!("../seeds/webhooks-across-a-failover.json"), &paths);
+}
+
+#[test]
 fn a_job_that_is_too_large_goes_to_a_larger_worker_or_fails() {
     let paths = ["a job is too large for a worker", "a large job succeeds", "a job fits no worker"];
     assert_reaches(include_str!("../seeds/workers-of-two-sizes.json"), &paths);

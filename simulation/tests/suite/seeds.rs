@@ -18,6 +18,7 @@
 //! | a-pool-of-unequal-servers | written by hand: workflows for every model, while the leader and a server fail; one that waits is backed up and restored |
 //! | a-greedy-tenant | written by hand: one tenant exceeds the retention limit with images, and then with cancelled jobs |
 //! | stars-without-a-bucket | written by hand: a tenant stars more jobs than it may, and then exceeds the retention limit |
+//! | webhooks-across-a-failover | written for the planted bugs of webhooks: deliveries are pending during a power cut, and then during a purge |
 //! | workers-of-two-sizes | written by hand: one batch fits only the large worker, and one fits none |
 //! | a-busy-cluster | written by hand: at its retention limit and with a slow bucket, a cluster without workers is moved to new machines |
 //! | a-node-with-another-model | written for the planted bug `lease-to-any-version`: jobs wait while a node with another model is idle |
