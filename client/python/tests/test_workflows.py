@@ -227,6 +227,23 @@ def test_a_jpeg_is_converted_when_saved_as_png(tmp_path):
     assert PIL.Image.open(path).format == "PNG"
 
 
+def test_the_label_of_a_generated_image_survives_conversions(tmp_path):
+    label = (
+        '<rdf:Description rdf:about="" '
+        'xmlns:Iptc4xmpExt="http://iptc.org/std/Iptc4xmpExt/2008-02-29/">'
+        "<Iptc4xmpExt:DigitalSourceType>"
+        "http://cv.iptc.org/newscodes/digitalsourcetype/trainedAlgorithmicMedia"
+        "</Iptc4xmpExt:DigitalSourceType><TC260:AIGC>画室</TC260:AIGC></rdf:Description>"
+    ).encode()
+    path = tmp_path / "source.webp"
+    PIL.Image.new("RGB", (8, 8)).save(path, xmp=label)
+    for name in ["a.jpg", "a.png", "a.webp"]:
+        path = atelier.Image(path.read_bytes(), 0).save(tmp_path / name)
+        with PIL.Image.open(path) as image:
+            assert label in image.info["xmp"]
+        assert path.read_bytes().count(label) == 1
+
+
 def test_the_nodes_of_a_workflow_come_in_any_order():
     watch = Watch(atelier.AsyncClient("http://127.0.0.1:0")._transport, "", previews=False)
     steps = [(7, "9", 4), (7, "10", 0), (7, "10", 0), (7, "3", 0), (6, "9", 5)]

@@ -24,6 +24,7 @@ mod checkpointer;
 mod health;
 mod heartbeat;
 mod job_error;
+mod labels;
 mod link;
 mod lookahead;
 mod member;

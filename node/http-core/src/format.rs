@@ -111,10 +111,11 @@ impl Format {
         let exif = text.filter(|text| !text.is_empty()).map(embed::as_exif);
         let written = http.gateway.rewritten(move || {
             let picture = atelier_imaging::flatten(&atelier_imaging::decode_whole(&png)?);
-            Ok(match self {
+            let converted = match self {
                 Format::Jpeg(quality) => atelier_imaging::to_jpeg(&picture, quality, exif),
                 Format::Png | Format::Webp => atelier_imaging::to_webp(&picture, exif),
-            })
+            };
+            Ok(atelier_imaging::label::carry(&png, converted))
         });
         Ok(written.await?)
     }

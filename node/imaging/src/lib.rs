@@ -17,6 +17,7 @@ mod edges;
 mod encode;
 mod error;
 mod format;
+pub mod label;
 mod levels;
 #[cfg(test)]
 mod limit_tests;

@@ -136,7 +136,7 @@ pub fn size(file: &[u8]) -> Option<(u32, u32)> {
 }
 
 /// Iterates over the markers and the data of a JPEG's segments, up to its first scan.
-fn jpeg_segments(file: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+pub(crate) fn jpeg_segments(file: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     let mut rest = file.strip_prefix(b"\xff\xd8").unwrap_or_default();
     std::iter::from_fn(move || {
         let at = rest.windows(2).position(|pair| matches!(pair, [0xff, 0xc0..=0xfe]))?;
@@ -149,7 +149,7 @@ fn jpeg_segments(file: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
 }
 
 /// Iterates over the kinds and the data of a WebP's chunks.
-fn webp_chunks(file: &[u8]) -> impl Iterator<Item = (&[u8; 4], &[u8])> {
+pub(crate) fn webp_chunks(file: &[u8]) -> impl Iterator<Item = (&[u8; 4], &[u8])> {
     let mut rest = file.get(8..).and_then(|it| it.strip_prefix(b"WEBP")).unwrap_or_default();
     std::iter::from_fn(move || {
         let (kind, after) = rest.split_first_chunk::<4>()?;

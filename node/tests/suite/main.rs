@@ -31,6 +31,7 @@ mod job_commands;
 mod keys;
 mod kills;
 mod kubernetes;
+mod labels;
 mod limits;
 mod load;
 mod logs;

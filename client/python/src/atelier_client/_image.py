@@ -4,6 +4,7 @@ import asyncio
 import builtins
 import io
 import os
+import re
 import secrets
 import struct
 from collections.abc import Callable, Coroutine
@@ -11,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import PIL.Image
-from PIL import ExifTags, TiffTags
+from PIL import ExifTags, PngImagePlugin, TiffTags
 
 from ._errors import AtelierError
 from ._runtime import Runner, complete
@@ -20,6 +21,18 @@ Download = Callable[[], Coroutine[Any, Any, bytes]]
 
 PNG_SIGNATURE = b"\x89PNG\r\n\x1a\n"
 _FORMATS = {".png": "PNG", ".jpg": "JPEG", ".jpeg": "JPEG", ".webp": "WEBP"}
+# As `node/imaging/src/label.rs` writes it.
+_LABEL = re.compile(
+    rb'<rdf:Description rdf:about="" xmlns:Iptc4xmpExt="[^"]{1,64}">'
+    rb"<Iptc4xmpExt:DigitalSourceType>[^<]{1,64}/trainedAlgorithmicMedia<"
+    rb".{1,4096}?</rdf:Description>"
+)
+_XMP_PACKET = (
+    b'<?xpacket begin="\xef\xbb\xbf" id="W5M0MpCehiHzreSzNTczkc9d"?>'
+    b'<x:xmpmeta xmlns:x="adobe:ns:meta/">'
+    b'<rdf:RDF xmlns:rdf="http://www.w3.org/1999/02/22-rdf-syntax-ns#">'
+    b'%b</rdf:RDF></x:xmpmeta><?xpacket end="r"?>'
+)
 
 
 class Content:
@@ -84,7 +97,7 @@ class Image(Content):
             raise ValueError(f"cannot save {target.name!r}; use the extension .png, .jpg or .webp")
         if quality is not None and (kind == "PNG" or not 1 <= quality <= 100):
             raise ValueError(f"quality {quality}: expected 1 to 100, and a .jpg or .webp file")
-        content = self._png() if kind == "PNG" else _convert(self.pil(), kind, quality)
+        content = self._png() if kind == "PNG" else _convert(self, kind, quality)
         replace_file(target, content)
         return target
 
@@ -103,15 +116,37 @@ class Image(Content):
         if self.bytes.startswith(PNG_SIGNATURE):
             return self.bytes
         image, file = self.pil(), io.BytesIO()
-        image.convert("RGBA" if image.has_transparency_data else "RGB").save(file, "PNG")
+        mode = "RGBA" if image.has_transparency_data else "RGB"
+        image.convert(mode).save(file, "PNG", **_label_options(self.bytes, "PNG"))
         return file.getvalue()
 
 
-def _convert(image: PIL.Image.Image, kind: str, quality: int | None) -> bytes:
+def _convert(source: Image, kind: str, quality: int | None) -> bytes:
+    image, label = source.pil(), _label_options(source.bytes, kind)
     exif = _exif(image.info["parameters"]) if "parameters" in image.info else b""
     file = io.BytesIO()
-    image.convert("RGB").save(file, kind, exif=exif, quality=quality or 95, lossless=not quality)
+    image.convert("RGB").save(
+        file, kind, exif=exif, quality=quality or 95, lossless=not quality, **label
+    )
     return file.getvalue()
+
+
+def _label_options(source: bytes, kind: str) -> dict[str, Any]:
+    """Returns the options with which Pillow keeps the label of a generated image."""
+    labels = _LABEL.findall(source)
+    if not labels:
+        return {}
+    # The last one, because the prompt precedes it and may contain any text.
+    packet = _XMP_PACKET % labels[-1]
+    if kind == "PNG":
+        info = PngImagePlugin.PngInfo()
+        info.add_itxt("XML:com.adobe.xmp", packet)
+        return {"pnginfo": info}
+    if kind == "JPEG":
+        # Pillow 10 has no option `xmp` for a JPEG.
+        segment = b"http://ns.adobe.com/xap/1.0/\0" + packet
+        return {"extra": struct.pack(">HH", 0xFFE1, 2 + len(segment)) + segment}
+    return {"xmp": packet}
 
 
 def _exif(parameters: str) -> bytes:

@@ -6,11 +6,10 @@
 
 use super::checkpointer::Checkpointer;
 use super::health::{Health, Stopwatch};
-use super::job_error;
 use super::meter::{self, Meter};
 use super::overlap::{ADVANCE_WAIT_MAX, Forecast, Turn};
 use super::uploads::{FILES_AT_ONCE, Uploads};
-use super::{Assignment, LeaseLink, Link, Progress};
+use super::{Assignment, LeaseLink, Link, Progress, job_error, labels};
 use crate::proposer::ProposeFailure;
 use crate::traces::{Attempt, Tracer};
 use atelier_artifacts::KeepError;
@@ -420,7 +419,13 @@ async fn answer_to(
     checkpointer: &mut Checkpointer<'_>,
 ) -> Option<Command> {
     let error = match drawn {
-        Ok(pictures) => {
+        Ok(mut pictures) => {
+            // The checkpointer labels the built-in engine's images, as it stores them.
+            if is_of_pool(assignment) {
+                for file in &mut pictures {
+                    labels::apply(&*parts.link, file).await;
+                }
+            }
             let warnings = engine_warnings(parts, &pictures);
             let lease = (assignment.job, assignment.token);
             let stored = async {

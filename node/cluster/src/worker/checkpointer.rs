@@ -4,7 +4,7 @@
 //! is lost, foreign or damaged is drawn again.
 
 use super::attempt::AttemptParts;
-use super::{Assignment, LeaseKey};
+use super::{Assignment, LeaseKey, labels};
 use atelier_artifacts::KeepError;
 use atelier_artifacts::checkpoints::{Checkpoint, order_digest};
 use atelier_engine::port::{EngineCheckpoint, EngineState, Output, Resume};
@@ -172,7 +172,11 @@ impl<'a> Checkpointer<'a> {
         Ok(())
     }
 
-    async fn keep(&mut self, picture: Output) -> Result<(), KeepError> {
+    async fn keep(&mut self, mut picture: Output) -> Result<(), KeepError> {
+        // An earlier attempt's image has its label already, and another would change its id.
+        if !atelier_imaging::label::is_present(&picture.data) {
+            labels::apply(&*self.parts.link, &mut picture).await;
+        }
         let finished = self.store(picture.media_type, picture.data).await?;
         self.kept.push(finished);
         Ok(())

@@ -6,7 +6,7 @@
 
 use super::params::{self, Params, flag};
 use super::png_info::Reused;
-use super::response::{Output, decoded, reserve_image};
+use super::response::{Output, edited, reserve_image};
 use super::results::{Drawn, Place, part_key};
 use super::{controlnet, ignored_params, sampling};
 use crate::error::Problem;
@@ -17,7 +17,6 @@ use crate::schema::{Schema, at_least, boolean, number, object, range, string};
 use crate::{HttpState, messages};
 use atelier_api::{GenerateRequest, or_default, warning};
 use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE};
-use atelier_imaging::to_png;
 use atelier_imaging::webui::{Finish, Frame, Resize, Size};
 use atelier_prompt::escaped;
 use atelier_prompt::infotext::prompt_with_tags;
@@ -243,8 +242,8 @@ impl Hires {
     async fn scaled(&self, http: &HttpState, first: Frame, png: Bytes) -> Result<Bytes, Problem> {
         let frame = self.frame;
         let work = move || {
-            Ok(decoded(&png, |image| {
-                to_png(&frame.prepare(&Finish::from(first).apply(image), Resize::Crop).image)
+            Ok(edited(&png, |image| {
+                frame.prepare(&Finish::from(first).apply(image), Resize::Crop).image
             }))
         };
         http.gateway.beside(work).await?

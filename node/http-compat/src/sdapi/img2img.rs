@@ -14,6 +14,7 @@ use crate::{HttpState, messages};
 use atelier_api::input_images::Unreadable;
 use atelier_api::warning;
 use atelier_engine::text_to_image::SIDE_MAX;
+use atelier_imaging::label::carry;
 use atelier_imaging::webui::{Finish, Frame, Inpainting, Input, Resize, Selection, Size};
 use atelier_imaging::{self as imaging, to_png};
 use atelier_proto::client::v1 as wire;
@@ -200,14 +201,14 @@ impl Options {
     /// Decodes and prepares the images. This blocks.
     fn plan(
         self,
-        image: &[u8],
+        file: &[u8],
         mask: Option<Bytes>,
         size: Size,
         side_multiple: u32,
         warnings: &mut Vec<wire::Warning>,
     ) -> Result<(Frame, Plan), Problem> {
         let Input { image, is_profile_ignored, is_scaled_down } =
-            Input::read(image).map_err(|error| unreadable("init_images", error))?;
+            Input::read(file).map_err(|error| unreadable("init_images", error))?;
         if is_profile_ignored {
             warnings.push(warning("init_images", messages::init_image_profile_ignored()));
         }
@@ -228,8 +229,8 @@ impl Options {
             warnings.push(warning("init_images", messages::init_image_scaled_down(own.0, own.1)));
         }
         let unchanged = || match keeps_size {
-            true => Plan::Unchanged(to_png(&image)),
-            false => Plan::Unchanged(to_png(&frame.resize(&image, self.resize))),
+            true => Plan::Unchanged(carry(file, to_png(&image))),
+            false => Plan::Unchanged(carry(file, to_png(&frame.resize(&image, self.resize)))),
         };
         if self.strength == 0.0 {
             return Ok((frame, unchanged()));

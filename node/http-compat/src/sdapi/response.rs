@@ -120,7 +120,7 @@ impl Output {
         let finish = Arc::new(finish);
         for (_, png) in &mut self.images {
             let (finish, generated) = (finish.clone(), png.clone());
-            let work = move || Ok(decoded(&generated, |image| to_png(&finish.apply(image))));
+            let work = move || Ok(edited(&generated, |image| finish.apply(image)));
             let finished = http.gateway.beside(work).await??;
             reserve_image(http, call, finished.len().saturating_sub(png.len())).await?;
             *png = finished;
@@ -226,12 +226,13 @@ pub(super) async fn reserve_image(
     }
 }
 
-/// Decodes a generated image and passes it to `then`. This blocks.
-pub(super) fn decoded<T>(png: &[u8], then: impl FnOnce(&RgbImage) -> T) -> Result<T, Problem> {
-    imaging::decode(png).map(|image| then(&imaging::flatten(&image))).map_err(|error| {
+/// Changes the pixels of a generated image, and keeps its label. This blocks.
+pub(super) fn edited(png: &[u8], edit: impl Fn(&RgbImage) -> RgbImage) -> Result<Bytes, Problem> {
+    let image = imaging::decode(png).map_err(|error| {
         let text = messages::generated_image_unreadable(error);
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", text)
-    })
+    })?;
+    Ok(imaging::label::carry(png, to_png(&edit(&imaging::flatten(&image)))))
 }
 
 /// Joins the messages about each field. A warning without a field is listed under its code.

@@ -1,6 +1,7 @@
 //! An `openai-images` pool whose server is a second Atelier cluster, or the one at
 //! `ATELIER_TEST_OPENAI_IMAGES_URL`. That one is compared with itself, and is not killed.
 
+use crate::labels;
 use crate::support::{Cluster, Setup};
 use atelier_testing::eventually;
 use base64::Engine as _;
@@ -108,4 +109,10 @@ fn a_pool_gives_its_servers_pixels_also_for_an_edit_and_after_a_kill() {
     let mut same = slow;
     same["seed"] = accepted["seed"].clone();
     assert!(pixels_of_job(&front, &accepted) == run(&server, &same));
+
+    if labels::has_exiftool() {
+        front.cli(&labels::ENABLE);
+        let id = labels::labelled_id(&generate(&front, &pooled)[0]);
+        assert_eq!(id, blake3::hash(&images[0]).to_string());
+    }
 }

@@ -1,6 +1,7 @@
 //! What users get for their workflows while all servers work.
 
 use super::*;
+use crate::labels;
 use crate::support::today;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use std::fs;
@@ -84,6 +85,26 @@ fn a_result_is_whole_and_its_own_or_the_job_fails_with_the_reason() {
     let job = run(&cluster, &graphs::batch(5, 0));
     assert!(error(&job).contains("batch_size"), "{job}");
     assert_eq!(pixels(&files_of(&graphs::plain(6))), plain(6));
+}
+
+#[test]
+fn an_ephemeral_worker_labels_images_and_warns_of_a_video() {
+    if !labels::has_exiftool() {
+        return;
+    }
+    let Some((cluster, [server])) = start([Options::default()]) else { return };
+    let _worker = cluster.start_pool_worker("worker", &cluster.add_pool(), &server, &[]);
+    cluster.until_pool_slots(PRIMARY, 1);
+    cluster.cli(&labels::ENABLE).ok();
+
+    let job = run(&cluster, &graphs::plain(1));
+    let saved = files(&cluster, PRIMARY, &job);
+    labels::labelled_id(&saved[0]);
+    assert!(pixels(&saved) == plain(1) && job["warnings"][0].is_null(), "{job}");
+    assert!(atelier_imaging::metadata::png_text(&saved[0], "prompt").unwrap().is_some());
+    let video = run(&cluster, &graphs::video(1_000));
+    assert_eq!(files(&cluster, PRIMARY, &video)[0].len(), 1_000);
+    assert_eq!(video["warnings"][0]["code"], "output_not_labelled", "{video}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 import { getPicture } from "../api";
 import type { Cell } from "./cells";
+import { carryLabel } from "./generated-label";
 import type { Grid } from "./store";
 
 /** Safari on iOS has no canvas above 16.7 million pixels. This leaves room for the labels. */
@@ -46,7 +47,7 @@ export async function paintSheet(
   }
   const png = await new Promise<Blob | null>((resolve) => canvas.toBlob(resolve));
   if (!png) throw new Error("the canvas is too large");
-  return png;
+  return carryLabel(files, png);
 }
 
 /** Cells have the size of `image`, or less if the sheet would be too large. */

@@ -28,6 +28,7 @@ const summaries = new Map(
     model_replaced: "没有所请求的模型，已使用内置模型",
     pool_field_ignored: "已忽略池不支持的字段",
     pool_size_changed: "服务器返回的尺寸与请求的不同",
+    output_not_labelled: "部分输出无法添加 AI 生成标识",
     outputs_skipped: "ComfyUI 跳过了工作流的部分输出",
     file_not_returned: "工作流的某个节点未返回文件，其保存的内容仅在服务器上",
     ...importSummaries,
