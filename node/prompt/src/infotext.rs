@@ -33,13 +33,7 @@ pub fn of_image(job: &wire::Job, index: u32, png: &[u8]) -> String {
     let strength = options::editing::strength(parameters);
     let strength = strength.map(|it| if options::skips_first_pass(parameters) { 0.0 } else { it });
     let strength = strength.map(|strength| ("Denoising strength", strength.to_string()));
-    write(parameters, index, size, &job.model, strength.into_iter().chain(plain_mask(parameters)))
-}
-
-/// Records a mask that has no mode. Without it, an import would regenerate the whole input image.
-fn plain_mask(parameters: &wire::TextToImage) -> Option<(&'static str, String)> {
-    let has_mode = parameters.editing.as_ref().is_some_and(|it| !it.mask_mode.is_empty());
-    (options::editing::has_mask(parameters) && !has_mode).then(|| ("Mask mode", "Hard".to_owned()))
+    write(parameters, index, size, &job.model, strength.into_iter())
 }
 
 /// Returns the text for an image of a given size and model label, with `extras` as further pairs.
@@ -69,7 +63,8 @@ pub fn write(
         ("Model", label::name_of(model).to_owned()),
         ("RNG", if_set(&NOISES, &sampling.noise)),
     ];
-    let pairs = pairs.into_iter().chain(extras).chain(option_pairs(parameters, size));
+    let pairs = pairs.into_iter().chain(extras).chain(plain_mask(parameters));
+    let pairs = pairs.chain(option_pairs(parameters, size));
     let pairs = pairs.chain([("Lora hashes", lora_hashes(parameters))]);
     let pairs = pairs.filter(|(_, value)| !value.is_empty());
     let pairs: Vec<_> = pairs.map(|(key, value)| format!("{key}: {}", quoted(&value))).collect();
@@ -77,6 +72,12 @@ pub fn write(
     let negative: String =
         negative.map(|it| format!("{NEGATIVE} {}", escaped(&it.negative_prompt))).collect();
     format!("{}{negative}\n{}", prompt_with_tags(parameters), pairs.join(", "))
+}
+
+/// Records a mask that has no mode. Without it, an import would regenerate the whole input image.
+fn plain_mask(parameters: &wire::TextToImage) -> Option<(&'static str, String)> {
+    let has_mode = parameters.editing.as_ref().is_some_and(|it| !it.mask_mode.is_empty());
+    (options::editing::has_mask(parameters) && !has_mode).then(|| ("Mask mode", "Hard".to_owned()))
 }
 
 /// The webui's `Size` is that of the first pass.

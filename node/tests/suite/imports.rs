@@ -167,6 +167,18 @@ async fn an_inpainted_image_asks_for_its_mask_and_is_reproduced_with_it() {
     let (code, said) = from(&inputs);
     assert!(code == Some(0) && !said.contains("warning"), "{said}");
     assert!(pixels(&first) == pixels(&second));
+
+    let mut body = json!({"prompt": "a fox", "steps": 2, "width": 64, "height": 64});
+    body["init_images"] = json!([encoded("source.png")]);
+    body["mask"] = json!(STANDARD.encode(fs::read(&mask).unwrap()));
+    let response = post(&cluster, "/sdapi/v1/img2img", &body).await;
+    fs::write(&first, STANDARD.decode(response["images"][0].as_str().unwrap()).unwrap()).unwrap();
+    let (code, said) = from(&inputs[..2]);
+    assert!(code == Some(2) && said.contains("add --mask FILE"), "{said}");
+    let info: Value = serde_json::from_str(response["info"].as_str().unwrap()).unwrap();
+    body["infotext"] = info["infotexts"][0].clone();
+    let repeated = post(&cluster, "/sdapi/v1/img2img", &body).await;
+    assert_eq!(repeated["warnings"], response["warnings"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

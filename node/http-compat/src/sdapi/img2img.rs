@@ -49,10 +49,11 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     let name = Name::read(http, &call, &mut fields, &body)?;
     drop(body);
     ignored_params::accept_aliases(&mut fields);
-    let (reused, mut fields) = Reused::read(http, fields).await?;
+    let (mut reused, mut fields) = Reused::read(http, fields).await?;
     let mut warnings = Vec::new();
     let image = init_image(&mut fields, &mut warnings)?;
     let mask = source::picture(&mut fields, "mask");
+    reused.has_mask = mask.is_some();
     let options = Options::read(&mut fields, mask.is_some(), &mut warnings);
     let units = controlnet::take_units(&mut fields, &mut warnings);
     let unit = controlnet::only(&mut fields, units);

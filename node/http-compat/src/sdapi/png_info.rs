@@ -15,6 +15,7 @@ use serde_json::{Number, Value, json};
 const INLINE_BYTES_MAX: usize = 4096;
 /// The name of the option `denoise` in the text. The webui has no field for it.
 const DENOISE: &str = "Denoise";
+const MASK_MODE: &str = "Mask mode";
 /// The fields of a request, and their names in the text.
 const NAMES: [(&str, &str); 23] = [
     ("shift", "Shift"),
@@ -49,6 +50,8 @@ pub(super) struct Reused {
     sets_guidance: bool,
     /// Whether the request leaves the strength to the text.
     sets_strength: bool,
+    /// Whether the request applies a mask.
+    pub(super) has_mask: bool,
 }
 
 impl Reused {
@@ -88,7 +91,7 @@ impl Reused {
         if parameters.has_upscale() {
             fields.fill("enable_hr", json!(true));
         }
-        Reused { parameters, sets_guidance, sets_strength }
+        Reused { parameters, sets_guidance, sets_strength, has_mask: false }
     }
 
     /// The guidance of an image of the active version was set on purpose, as in the native API.
@@ -109,6 +112,8 @@ impl Reused {
     pub(super) fn report(&self, http: &HttpState, request: &mut GenerateRequest) {
         let mut applied = NAMES.map(|(_, name)| name).to_vec();
         applied.extend(self.set_denoise(&mut wire::TextToImage::default()).then_some(DENOISE));
+        let repeats_mask = self.has_mask && self.parameters.get(MASK_MODE) == Some("Hard");
+        applied.extend(repeats_mask.then_some(MASK_MODE));
         self.parameters.report(&http.gateway, &applied, request);
     }
 }
