@@ -29,7 +29,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("upstream", "engine net openai ports proto state workflow", "testing"),
     ("artifacts", "engine net ports proto state", ""),
     ("backup", "artifacts blobs engine ports proto raft state storage workflow", "net"),
-    ("cluster", "artifacts codec engine net ports proto state", ""),
+    ("cluster", "artifacts codec engine imaging net ports proto state", ""),
     ("fleet", "artifacts cluster codec engine net ports proto state workflow", ""),
     ("metrics", "artifacts cluster engine net ports prompt proto state", ""),
     (
