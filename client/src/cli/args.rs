@@ -193,7 +193,7 @@ pub(crate) enum Command {
     Key(KeyArgs),
     /// Show who you are, set anonymous access, or recover from a lost admin key
     Auth(AuthArgs),
-    /// Print a configuration for nginx, HAProxy, keepalived or gdnsd
+    /// Install a node or worker, issue a certificate, or configure a load balancer
     Deploy(DeployArgs),
     /// Diagnose problems and suggest remedies; exit code 0 healthy, 1 warnings, 2 failures
     Doctor(DoctorArgs),

@@ -6,6 +6,7 @@
 mod auth;
 mod batch;
 mod batch_files;
+mod bundles;
 mod commands;
 mod demo;
 mod fleet;

@@ -89,6 +89,9 @@ pub(crate) struct InitArgs {
     /// Give the voters no engine, for a cluster whose images come from workers
     #[arg(long)]
     pub(crate) no_engine: bool,
+    /// The engines' model: a Hugging Face id, or an absolute path on the nodes
+    #[arg(long, value_name = "PATH|ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) model: Option<String>,
     /// The longest round trip between two nodes; above 100, longer timeouts are written
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(..=1_000))]
     pub(crate) round_trip_ms: Option<u64>,

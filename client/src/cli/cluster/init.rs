@@ -1,4 +1,4 @@
-//! `atelier cluster init`: generates a join token and a configuration file for each node.
+//! `atelier cluster init`: generates a join token and a configuration or bundle for each node.
 
 mod file;
 pub(super) mod layout;
@@ -9,6 +9,8 @@ use std::io::Read;
 use super::args::InitArgs;
 use crate::cli::address::Place;
 use crate::cli::connection::context::Context;
+use crate::cli::contexts;
+use crate::cli::deploy::ca::CA_CERTIFICATE;
 use crate::cli::deploy::new_files::{NewFile, write_all};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::cluster::InitView;
@@ -32,12 +34,21 @@ pub(super) fn run(context: &Context, args: &InitArgs) -> Result<Exit, Failure> {
     let layout = Layout::of(args)?;
     let peers: &[String] = &Vec::from_iter(layout.nodes.iter().map(|node| node.address.clone()));
     check_places(peers)?;
+    if args.security.bundles {
+        check_model(args)?;
+        contexts::check_unused(name)?;
+    }
     let token = token()?;
     let generate = || Credentials::generate(&args.security, &layout);
     let mut credentials = args.security.secure.then(generate).transpose()?;
     let files = write(args, &token, &layout, credentials.as_mut())?;
-    if credentials.is_none() {
-        warn_if_exposed(peers);
+    match &credentials {
+        None => warn_if_exposed(peers),
+        // Only with --bundles: a first context redirects every command that names no endpoints.
+        Some(Credentials { admin_key, .. }) if args.security.bundles => {
+            contexts::add_admin(name, peers, &directory.join(CA_CERTIFICATE), admin_key.clone())?;
+        }
+        Some(_) => {}
     }
     layout.warning().into_iter().for_each(note);
     if context.output.is_json() {
@@ -47,6 +58,10 @@ pub(super) fn run(context: &Context, args: &InitArgs) -> Result<Exit, Failure> {
     }
     if let Some(credentials) = credentials {
         note(&format!("wrote {} files to {}", files.len(), directory.display()));
+        if args.security.bundles {
+            secure::describe_bundles(directory, &layout);
+            return Ok(Exit::Ok);
+        }
         credentials.describe_files(&layout);
         describe(&layout, args);
         secure::describe_commands(directory, &peers[0]);
@@ -62,17 +77,29 @@ pub(super) fn run(context: &Context, args: &InitArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
+/// Refuses bundles whose voters could not start.
+fn check_model(args: &InitArgs) -> Result<(), Failure> {
+    if args.no_engine || args.model.is_some() {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Usage, "the voters' engines need a model")
+        .hint("add --model PATH|ID, or --no-engine if workers will generate the images"))
+}
+
 /// Writes the configurations, then the files that it takes from `credentials`. Returns all paths.
 fn write(
     args: &InitArgs,
     token: &str,
     layout: &Layout,
-    credentials: Option<&mut Credentials>,
+    mut credentials: Option<&mut Credentials>,
 ) -> Result<Vec<String>, Failure> {
     let file = |number| {
         let security = credentials.as_ref().map(|it| it.sections(number)).unwrap_or_default();
         let text = configuration(args, token, layout, number, &security);
-        NewFile::secret(&format!("peer-{number}.toml"), text)
+        match &mut credentials {
+            Some(credentials) if args.security.bundles => credentials.bundle(number, text),
+            _ => NewFile::secret(&format!("peer-{number}.toml"), text),
+        }
     };
     let mut files: Vec<_> = (1..=layout.nodes.len()).map(file).collect();
     if let Some(credentials) = credentials {
@@ -86,6 +113,7 @@ fn describe(layout: &Layout, args: &InitArgs) {
     let start = "atelierd start --config peer-N.toml";
     let has_engines = !args.no_engine || layout.voters().count() < layout.nodes.len();
     let next = match has_engines {
+        true if args.model.is_some() => format!("on each machine, any learners last: {start}"),
         true => format!(
             "set engine.model in each file that has it, then on each machine, the learners last: \
              {start}"
@@ -97,7 +125,7 @@ fn describe(layout: &Layout, args: &InitArgs) {
     };
     if layout.nodes.iter().all(|node| node.role == Role::Voter && node.region.is_empty()) {
         let with_engines = format!("set engine.model in each, then on each machine: {start}");
-        return note(if has_engines { &with_engines } else { &next });
+        return note(if has_engines && args.model.is_none() { &with_engines } else { &next });
     }
     for (number, node) in (1..).zip(&layout.nodes) {
         let role = match node.role {

@@ -57,6 +57,11 @@ impl TlsFiles {
         }
     }
 
+    /// Trusts a CA, without a client certificate.
+    pub(crate) fn of_ca(ca: &Path) -> Self {
+        Self { ca: Some(ca.to_owned()), ..Self::default() }
+    }
+
     /// Whether none is named.
     pub(crate) fn are_none(&self) -> bool {
         *self == Self::default()

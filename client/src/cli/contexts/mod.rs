@@ -73,10 +73,7 @@ pub(crate) fn resolve(connection: &mut Connection) -> Result<(), Failure> {
 }
 
 pub(crate) fn run(context: &Context, command: ContextCommand) -> Result<Exit, Failure> {
-    let path = file().ok_or_else(|| {
-        Failure::new(Exit::Failed, "cannot locate the contexts file")
-            .hint("set XDG_CONFIG_HOME or HOME")
-    })?;
+    let path = required_file()?;
     let mut known = load(&path)?;
     match command {
         ContextCommand::List => return list(context, &known),
@@ -122,6 +119,45 @@ pub(crate) fn run(context: &Context, command: ContextCommand) -> Result<Exit, Fa
         ));
     }
     Ok(Exit::Ok)
+}
+
+/// Fails if a context has this name, since it may hold the only copy of another cluster's key.
+pub(crate) fn check_unused(name: &str) -> Result<(), Failure> {
+    if !load(&required_file()?)?.contexts.contains_key(name) {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Conflict, format!("the context {name} already exists"))
+        .hint(format!("choose another name, or run `atelier context remove {name}`")))
+}
+
+/// Saves a new cluster's context, after [`check_unused`]. It becomes current only if no other is.
+pub(crate) fn add_admin(
+    name: &str,
+    nodes: &[String],
+    ca: &Path,
+    key: SavedKey,
+) -> Result<(), Failure> {
+    let path = required_file()?;
+    let mut known = load(&path)?;
+    let endpoints = nodes.iter().map(|it| it.replacen("http://", "https://", 1)).collect();
+    let tls = TlsFiles::of_ca(ca).absolute()?;
+    let named = Named { endpoints, region: None, api_key: Some(key), tls };
+    known.contexts.insert(name.to_owned(), named);
+    let current = known.current.get_or_insert_with(|| name.to_owned()).clone();
+    save(&path, &known).map_err(|failure| {
+        Failure::new(Exit::Failed, format!("cannot write {}: {}", path.display(), failure.what))
+            .hint("the cluster's files are complete; save its context with `atelier context add`")
+    })?;
+    note(&format!("saved context {name} with the admin key; current context: {current}"));
+    if current != name {
+        note(&format!("warning: commands use {current} until you run: atelier context use {name}"));
+    }
+    for variable in ["ATELIER_ENDPOINTS", "ATELIER_CONTEXT", "ATELIER_CA", "ATELIER_API_KEY"] {
+        if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
+            note(&format!("warning: {variable} takes precedence until it is unset"));
+        }
+    }
+    Ok(())
 }
 
 /// The key may come from the environment, so saving or dropping one is never silent.
@@ -171,6 +207,13 @@ fn check_endpoints(endpoints: &[String], speaks_tls: bool) -> Result<(), Failure
 fn unknown(name: &str) -> Failure {
     Failure::new(Exit::NotFound, format!("there is no context {name:?}"))
         .hint("`atelier context list` lists the contexts")
+}
+
+fn required_file() -> Result<PathBuf, Failure> {
+    file().ok_or_else(|| {
+        Failure::new(Exit::Failed, "cannot locate the contexts file")
+            .hint("set XDG_CONFIG_HOME or HOME")
+    })
 }
 
 fn file() -> Option<PathBuf> {

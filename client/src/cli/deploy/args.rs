@@ -21,6 +21,12 @@ pub(crate) enum DeployCommand {
     Balancer(Balancer),
     /// Issue a certificate for a node or a proxy, from the CA of `cluster init --secure`
     Certificate(CertificateArgs),
+    /// Install a node's bundle or a worker token from standard input, and start its systemd service
+    Install {
+        /// Only write the files to /etc/atelier, without calling systemd
+        #[arg(long)]
+        no_start: bool,
+    },
 }
 
 #[derive(Debug, Subcommand)]

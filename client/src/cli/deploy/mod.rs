@@ -1,9 +1,11 @@
-//! `atelier deploy`: prints the configuration of a load balancer, or issues a certificate.
+//! `atelier deploy`: installs a service, issues a certificate, or configures a load balancer.
 
 pub(crate) mod args;
 mod backend;
+pub(crate) mod bundle;
 pub(crate) mod ca;
 mod gdnsd;
+mod install;
 mod keepalived;
 pub(crate) mod new_files;
 mod proxy;
@@ -20,6 +22,7 @@ pub(crate) async fn run(context: &Context, command: DeployCommand) -> Result<Exi
     match command {
         DeployCommand::Balancer(command) => balancer(context, command).await,
         DeployCommand::Certificate(args) => certificate(context, &args),
+        DeployCommand::Install { no_start } => install::run(!no_start).await,
     }
 }
 

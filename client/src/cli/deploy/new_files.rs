@@ -9,8 +9,8 @@ use crate::cli::failure::{Exit, Failure};
 
 /// A file that is yet to be written.
 pub(crate) struct NewFile {
-    name: String,
-    text: String,
+    pub(crate) name: String,
+    pub(crate) text: String,
     mode: u32,
 }
 

@@ -6,12 +6,13 @@ use super::http_port;
 use super::layout::{Layout, Role};
 use crate::cli::address::Place;
 use crate::cli::cluster::args::InitArgs;
+use crate::cli::deploy::bundle::DATA_DIRECTORY;
 
 /// The longest round trip for which the server's default timing is meant.
 const ROUND_TRIP_MS_DEFAULT: u64 = 100;
 
-const ENGINE: &str = "# A model directory in the diffusers layout; enabled = false for a node that \
-                      only votes.\nmodel = \"\"\n";
+const MODEL_COMMENT: &str = "# A model directory in the diffusers layout; enabled = false for a node that \
+                      only votes.\n";
 
 /// Returns the file of the node at a position of the layout, counted from 1. `security` holds
 /// further sections.
@@ -37,10 +38,16 @@ pub(super) fn configuration(
         "" => String::new(),
         region => format!("region = {region:?}\nprimary_region = {:?}\n", layout.primary()),
     };
+    let data = match args.security.bundles {
+        true => DATA_DIRECTORY.to_owned(),
+        false => format!("atelier-data-{number}"),
+    };
+    let model = toml::Value::from(args.model.as_deref().unwrap_or_default());
+    let model = format!("{MODEL_COMMENT}model = {model}\n");
     let (witness, engine) = match node.role {
         Role::Witness => ("witness = true\n", "enabled = false\n"),
         Role::Voter if args.no_engine => ("", "enabled = false\n"),
-        Role::Voter | Role::Learner { .. } => ("", ENGINE),
+        Role::Voter | Role::Learner { .. } => ("", model.as_str()),
     };
     let timing = timing(args.round_trip_ms.unwrap_or_default());
     format!(
@@ -48,7 +55,7 @@ pub(super) fn configuration(
          {identity}\ncluster = {name:?}\n\
          # Allows a node to join the cluster. Keep it secret, and identical on all nodes.\n\
          cluster_token = {token:?}\n\
-         data = \"atelier-data-{number}\"\n\
+         data = {data:?}\n\
          {regions}{witness}{membership}\n\
          [listen]\ngrpc = \"{host}:{port}\"\nhttp = \"{host}:{http}\"\nadvertise = {own:?}\n\n\
          {security}{timing}[engine]\n{engine}"

@@ -2,11 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
+use atelier_client::ApiKey;
 use atelier_proto::credentials::{Fingerprint, new_key};
 
 use super::layout::Layout;
 use super::random;
 use crate::cli::address::Place;
+use crate::cli::connection::credential::SavedKey;
+use crate::cli::deploy::bundle::{Bundle, CONFIG_DIRECTORY};
 use crate::cli::deploy::ca::{CA_CERTIFICATE, CA_KEY, Ca, host};
 use crate::cli::deploy::new_files::NewFile;
 use crate::cli::failure::{Exit, Failure};
@@ -20,6 +23,9 @@ pub(crate) struct SecureArgs {
     /// Require TLS and API keys; also writes a CA, a certificate for each node, and admin.key
     #[arg(long)]
     pub(super) secure: bool,
+    /// Write one peer-N.bundle for each node, for `atelier deploy install`, and save the administrator's context
+    #[arg(long, requires = "secure", conflicts_with = "tls_directory")]
+    pub(super) bundles: bool,
     /// Where each node will find its TLS files [default: its working directory]
     #[arg(long, requires = "secure", value_name = "DIR")]
     tls_directory: Option<String>,
@@ -31,7 +37,9 @@ pub(crate) struct SecureArgs {
 /// The generated credentials of a new cluster.
 pub(super) struct Credentials {
     pub(super) files: Vec<NewFile>,
+    pub(super) admin_key: SavedKey,
     admin: Fingerprint,
+    bundles: bool,
     tls_directory: PathBuf,
 }
 
@@ -51,20 +59,37 @@ impl Credentials {
         let key = new_key(&random()?);
         let admin = Fingerprint::of_key(&key).expect("a new key has the format of a key");
         files.push(NewFile::secret(ADMIN_KEY, format!("{key}\n")));
-        let tls_directory = args.tls_directory.clone().unwrap_or_default().into();
-        Ok(Credentials { files, admin, tls_directory })
+        let admin_key = SavedKey::from(&key.parse::<ApiKey>().expect("a new key is valid"));
+        let default = if args.bundles { CONFIG_DIRECTORY } else { "" };
+        let tls_directory = args.tls_directory.as_deref().unwrap_or(default).into();
+        Ok(Credentials { files, admin_key, admin, bundles: args.bundles, tls_directory })
+    }
+
+    /// Returns a node's bundle, into which its certificate and key move from `files`.
+    pub(super) fn bundle(&mut self, number: usize, config: String) -> NewFile {
+        let find = |files: &[NewFile], name: &str| {
+            files.iter().position(|file| file.name == name).expect("the file was generated")
+        };
+        let ca = self.files[find(&self.files, CA_CERTIFICATE)].text.clone();
+        let [certificate, key] = ["pem", "key"].map(|extension| {
+            let position = find(&self.files, &format!("peer-{number}.{extension}"));
+            self.files.remove(position).text
+        });
+        let bundle = Bundle { config, certificate, key, ca };
+        NewFile::secret(&format!("peer-{number}.bundle"), bundle.encode())
     }
 
     /// Returns the `[tls]` and `[auth]` sections of a node's configuration.
     pub(super) fn sections(&self, number: usize) -> String {
+        let stem = if self.bundles { "peer".to_owned() } else { format!("peer-{number}") };
         let path =
             |name: &str| toml::Value::from(self.tls_directory.join(name).display().to_string());
         format!(
             "[tls]\ncertificate = {}\nkey = {}\nca = {}\nclient_certificate_optional = true\n\n\
              [auth]\n# The fingerprint of {ADMIN_KEY}. The cluster is closed from its first request.\n\
              admin_key = \"{}\"\n\n",
-            path(&format!("peer-{number}.pem")),
-            path(&format!("peer-{number}.key")),
+            path(&format!("{stem}.pem")),
+            path(&format!("{stem}.key")),
             path(CA_CERTIFICATE),
             self.admin,
         )
@@ -87,6 +112,16 @@ impl Credentials {
             "keep {CA_KEY} and {ADMIN_KEY} secret and off the nodes; clients need {CA_CERTIFICATE} \
              and an API key"
         ));
+    }
+}
+
+/// Prints the command that installs each bundle.
+pub(super) fn describe_bundles(directory: &Path, layout: &Layout) {
+    note(&format!("keep {CA_KEY} and {ADMIN_KEY} secret and off the nodes; install each bundle:"));
+    for (number, node) in (1..).zip(&layout.nodes) {
+        let host = Place::of(&node.address).expect("addresses were checked when parsed").host;
+        let file = quoted(&directory.join(format!("peer-{number}.bundle")).display().to_string());
+        note(&format!("  ssh root@{host} atelier deploy install <{file}"));
     }
 }
 

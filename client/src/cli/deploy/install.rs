@@ -1,0 +1,241 @@
+//! `atelier deploy install`: installs a node's bundle or a worker token, and starts its service.
+
+use std::fs::{File, Permissions};
+use std::io::{self, ErrorKind, IsTerminal, Read, Write};
+use std::os::unix::fs::{PermissionsExt, fchown};
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use atelier_proto::worker_token::{TokenError, WorkerToken};
+
+use super::bundle::{Bundle, CONFIG_DIRECTORY, DATA_DIRECTORY};
+use super::ca::CA_CERTIFICATE;
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::text::note;
+
+/// Longer input is refused. A bundle that lists 64 voters has less than half of this.
+const INPUT_BYTES_MAX: usize = 64 * 1024;
+const NODE_UNIT: &str = "atelierd";
+const NODE_USER: &str = "atelier";
+/// The settings in the Debian package's `peer.toml`, the only file that is ever replaced.
+const PACKAGED_CONFIG: &str =
+    "node = 1\ndata = '/var/lib/atelier'\nengine.model = '/usr/share/atelier/toy/model'";
+
+/// A systemd unit and its files.
+struct Service {
+    unit: &'static str,
+    /// Names and contents. The file that the unit names is last, so it never lacks the others.
+    files: Vec<(&'static str, String)>,
+}
+
+pub(super) async fn run(start: bool) -> Result<Exit, Failure> {
+    if io::stdin().is_terminal() {
+        note("paste a bundle or a worker token, then press Ctrl-D");
+    }
+    // In another thread, so that Ctrl-C is handled meanwhile.
+    let read = tokio::task::spawn_blocking(|| Service::read(io::stdin())).await;
+    let service = read.context("cannot read standard input")?.map_err(|why| {
+        Failure::new(Exit::Usage, "standard input is not a bundle or a worker token")
+            .why([why])
+            .hint(
+                "`atelier cluster init --secure --bundles` and `atelier worker token` create them",
+            )
+    })?;
+    if !rustix::process::geteuid().is_root() {
+        return Err(Failure::new(Exit::Failed, "only root can install a service").hint("use sudo"));
+    }
+    let (unit, directory) = (service.unit, Path::new(CONFIG_DIRECTORY));
+    let missing = service.missing(directory, Path::new(DATA_DIRECTORY))?;
+    if start {
+        check_unit(unit)?;
+    }
+    // systemd reads a worker's token as root.
+    let group = (unit == NODE_UNIT).then(node_group).transpose()?;
+    for (name, text) in &missing {
+        write(directory, name, text, group)
+            .with_context(|| format!("cannot write {CONFIG_DIRECTORY}/{name}"))?;
+        note(&format!("wrote {CONFIG_DIRECTORY}/{name}"));
+    }
+    if missing.is_empty() {
+        note("the files are already installed");
+    }
+    if start {
+        execute("systemctl", &["enable", unit])?;
+        // A node is not ready until the other machines are installed, so this must not wait.
+        let action = if missing.is_empty() { "start" } else { "restart" };
+        execute("systemctl", &[action, "--no-block", unit])?;
+        note(&format!("enabled {unit} and requested its start; for its log: journalctl -u {unit}"));
+    }
+    Ok(Exit::Ok)
+}
+
+impl Service {
+    fn read(input: impl Read) -> Result<Service, String> {
+        let text = io::read_to_string(input.take(INPUT_BYTES_MAX as u64 + 1))
+            .map_err(|error| error.to_string())?;
+        if !(1..=INPUT_BYTES_MAX).contains(&text.len()) {
+            return Err(format!("it is empty, or longer than {INPUT_BYTES_MAX} bytes"));
+        }
+        match text.parse::<WorkerToken>() {
+            Ok(token) => {
+                let files = vec![("worker.token", format!("{}\n", token.encode()))];
+                Ok(Service { unit: "atelier-worker", files })
+            }
+            Err(TokenError::Prefix) => {
+                let Bundle { config, certificate, key, ca } = Bundle::decode(&text)?;
+                let files = vec![
+                    (CA_CERTIFICATE, ca),
+                    ("peer.pem", certificate),
+                    ("peer.key", key),
+                    ("peer.toml", config),
+                ];
+                Ok(Service { unit: NODE_UNIT, files })
+            }
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Returns the files that are yet to be written. Fails if other files or data are in the way.
+    fn missing(&self, directory: &Path, data: &Path) -> Result<Vec<(&str, &str)>, Failure> {
+        let conflict = |path: &Path, what: &str| {
+            let (path, unit) = (path.display(), self.unit);
+            Failure::new(Exit::Conflict, format!("{path} {what}; nothing was changed")).hint(
+                format!("if it is no longer needed, run `systemctl stop {unit}` and move it away"),
+            )
+        };
+        let unreadable = |path: &Path, error: io::Error| {
+            Failure::new(Exit::Failed, format!("cannot read {}: {error}", path.display()))
+        };
+        let mut missing = Vec::new();
+        for (name, text) in &self.files {
+            let path = directory.join(name);
+            match std::fs::read_to_string(&path) {
+                Ok(found) if found == *text => continue,
+                Ok(found) if found.parse::<toml::Table>() == PACKAGED_CONFIG.parse() => {}
+                Ok(_) => return Err(conflict(&path, "exists with other contents")),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => return Err(unreadable(&path, error)),
+            }
+            if *name == "peer.toml" && has_data(data).map_err(|error| unreadable(data, error))? {
+                return Err(conflict(data, "holds the data of an earlier node"));
+            }
+            missing.push((*name, text.as_str()));
+        }
+        Ok(missing)
+    }
+}
+
+fn has_data(directory: &Path) -> io::Result<bool> {
+    // A newly formatted disk has `lost+found`.
+    Ok(directory.try_exists()?
+        && !directory.read_dir()?.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found")))
+}
+
+/// Fails unless systemd is running and has the unit.
+fn check_unit(unit: &str) -> Result<(), Failure> {
+    let hint = "this needs systemd, and the Debian package or the tarball in /usr/local; \
+                --no-start only writes the files";
+    for arguments in [&["daemon-reload"][..], &["cat", unit]] {
+        execute("systemctl", arguments).map_err(|error| Failure::from(error).hint(hint))?;
+    }
+    Ok(())
+}
+
+/// Returns the group of the node's user. Creates both if necessary, since the tarball does not.
+fn node_group() -> anyhow::Result<u32> {
+    let find = || execute("id", &["-g", NODE_USER]);
+    let group = find().or_else(|_| {
+        let (home, shell) = (format!("--home-dir={DATA_DIRECTORY}"), "--shell=/usr/sbin/nologin");
+        execute("useradd", &["--system", "--user-group", &home, shell, NODE_USER])?;
+        find()
+    })?;
+    group.trim().parse().context("`id -g` did not print a number")
+}
+
+/// Writes a file atomically and durably. Only its owner and `group` can ever read it.
+fn write(directory: &Path, name: &str, text: &str, group: Option<u32>) -> io::Result<()> {
+    if !directory.try_exists()? {
+        std::fs::create_dir(directory)?;
+        std::fs::set_permissions(directory, Permissions::from_mode(0o755))?;
+    }
+    let mut file = tempfile::NamedTempFile::new_in(directory)?;
+    file.write_all(text.as_bytes())?;
+    if group.is_some() {
+        fchown(file.as_file(), None, group)?;
+        file.as_file().set_permissions(Permissions::from_mode(0o640))?;
+    }
+    file.as_file().sync_all()?;
+    file.persist(directory.join(name))?;
+    File::open(directory)?.sync_all()
+}
+
+/// Runs a program, and returns its standard output.
+fn execute(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
+    let output = Command::new(program).args(arguments).output();
+    let output = output.with_context(|| format!("cannot run {program}"))?;
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.success(),
+        "`{program} {}` failed: {}",
+        arguments.join(" "),
+        error.trim()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test that panics has failed")]
+mod tests {
+    use super::*;
+    use crate::cli::deploy::ca::Ca;
+
+    fn bundle() -> String {
+        let (ca, [root, _]) = Ca::generate().unwrap();
+        let [certificate, key] = ca.issue("peer-1", &[]).unwrap().map(|file| file.text);
+        let config = format!("data = {DATA_DIRECTORY:?}\ncluster_token = 'hidden'\n");
+        Bundle { config, certificate, key, ca: root.text }.encode()
+    }
+
+    #[test]
+    fn damaged_input_is_refused_without_quoting_it() {
+        let whole = bundle();
+        for text in [
+            "",
+            "atw_hidden",
+            &whole[..whole.len() - 10],
+            &format!("{whole}other = 'hidden'"),
+            &whole.replace("'hidden'", "hidden"),
+            &whole.replace("PRIVATE KEY", "KEY"),
+            &whole.replace("CERTIFICATE", "KEY"),
+            &whole.replace(DATA_DIRECTORY, "/srv"),
+        ] {
+            assert!(!Service::read(text.as_bytes()).err().unwrap().contains("hidden"));
+        }
+        assert!(Service::read(whole.as_bytes().chain(io::repeat(b'\n'))).is_err());
+    }
+
+    #[test]
+    fn only_the_unused_packaged_configuration_is_replaced() {
+        let [config, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (config, data) = (config.path(), data.path());
+        let [node, other] = [(); 2].map(|()| Service::read(bundle().as_bytes()).unwrap());
+        let refusal = |service: &Service| service.missing(config, data).unwrap_err().what;
+        let packaged = include_str!("../../../../node/deploy/peer.toml");
+
+        write(config, "peer.toml", &format!("{packaged}slots = 2"), None).unwrap();
+        assert!(refusal(&node).contains("peer.toml exists"));
+
+        write(config, "peer.toml", packaged, None).unwrap();
+        std::fs::create_dir(data.join("lost+found")).unwrap();
+        let missing = node.missing(config, data).unwrap();
+        std::fs::create_dir(data.join("raft")).unwrap();
+        assert!(refusal(&node).contains("earlier node"));
+
+        for (name, text) in missing {
+            write(config, name, text, None).unwrap();
+        }
+        assert!(node.missing(config, data).unwrap().is_empty());
+        assert!(refusal(&other).contains("other contents"));
+    }
+}
