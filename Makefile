@@ -124,9 +124,21 @@ drill: tools $(PAGE) ## Start two regions and a witness, and rehearse the loss o
 train: ## Train the bundled model again (an hour or two on two cores; see its README for what it needs).
 	@cd node/diffusion/toy && python3 train.py
 
+##@ After make package
+
+images: ## Build the container images atelier and atelier:cuda: make images BUILDER=podman BASE=ubuntu:24.04 CUDA=0
+	@node/scripts/images
+
+chart: ## Add the Helm chart to target/package/.
+	@command -v helm >/dev/null || { echo "helm is missing; see https://helm.sh/docs/intro/install/" >&2; exit 1; }
+	@helm package node/deploy/helm/atelier --destination "$(TARGET)/package"
+
+checksums: ## Write target/package/SHA256SUMS.
+	@cd "$(TARGET)/package" && sha256sum atelier* >SHA256SUMS
+
 ##@ More tests
 
-test-full: tools ## make test and make lint, the API check, the slow tests, make card, trained weights, the release build, the packages, Kubernetes, the upgrade, the browser, all seeds, mutants and fuzzing.
+test-full: tools ## make test and make lint, the API check, the slow tests, make card, trained weights, the release build, the packages, the container images, the GitHub workflows, Kubernetes, the upgrade, the browser, all seeds, mutants and fuzzing.
 	@.ci/test-full
 
 verify: test lint ## Run the tests and lints that a change must pass; modifies no files.

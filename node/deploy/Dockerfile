@@ -1,36 +1,52 @@
-# Atelier for the CPU. Build it in the repository's root:
+# Atelier's two images, the targets `cpu` and `cuda`. `make images` builds both. The context is a
+# directory with one Debian package of Atelier:
 #
-#   docker build -f node/deploy/Dockerfile -t atelier .
+#   docker build -f node/deploy/Dockerfile --target cpu -t atelier target/package
 
-FROM node:22-bookworm-slim AS ui
-WORKDIR /ui
-COPY node/ui/package.json node/ui/package-lock.json ./
-RUN npm ci --ignore-scripts --no-audit --no-fund
-COPY node/ui .
-COPY node/http/tests/golden/openapi.json /http/tests/golden/
-RUN npm run build
+# Debian or Ubuntu, with a glibc at least as new as that of the machine that built the package.
+ARG BASE=docker.io/library/debian:trixie-slim
 
-FROM rust:1.95-bookworm AS build
-WORKDIR /source
-COPY . .
-COPY --from=ui /ui/dist node/ui/dist
-RUN cargo build --release --locked --workspace --bin atelier --bin atelierd
-
-FROM debian:bookworm-slim
-RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates curl \
+FROM $BASE AS installed
+# Volumes and the Kubernetes manifests rely on the id 1000, so the user is created before the
+# package would choose another. Ubuntu's images already have a user with that id.
+RUN --mount=type=bind,target=/package \
+    groupadd --non-unique --gid 1000 atelier \
+    && useradd --non-unique --uid 1000 --gid 1000 --home-dir /var/lib/atelier atelier \
+    && apt-get update \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
+        ca-certificates curl /package/atelier_*.deb \
     && rm -rf /var/lib/apt/lists/* \
-    && useradd --uid 1000 --user-group --home-dir /var/lib/atelier atelier \
     && install -d -o atelier -g atelier /var/lib/atelier /var/cache/atelier
-COPY --from=build /source/target/release/atelier /source/target/release/atelierd /usr/local/bin/
-COPY node/diffusion/toy/model /usr/share/atelier/toy/model
-COPY node/diffusion/toy/OFL.txt /usr/share/atelier/toy/
-COPY LICENSE /usr/share/doc/atelier/
-ENV HF_HOME=/var/cache/atelier/huggingface
+ENV HOME=/var/lib/atelier HF_HOME=/var/cache/atelier/huggingface
 USER 1000:1000
 WORKDIR /var/lib/atelier
 EXPOSE 7860 7861
 HEALTHCHECK --interval=10s --start-period=1h \
     CMD curl -fs http://127.0.0.1:7860/readyz || curl -fsSk https://127.0.0.1:7860/readyz
+
+# The CUDA 13 libraries and headers of docs/gpu.md. The container runtime supplies the driver,
+# which must be version 580 or later.
+FROM $BASE AS libraries
+RUN apt-get update \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ca-certificates python3-pip \
+    && pip install --no-cache-dir --timeout 180 --target /opt/cuda-pip --no-deps \
+        nvidia-cuda-nvrtc==13.0.88 nvidia-cuda-crt==13.0.88 nvidia-cuda-runtime==13.0.96 \
+        nvidia-cuda-cccl==13.0.85 nvidia-cublas==13.4.1.3 nvidia-cudnn-cu13==9.26.0.51 \
+    && cd /opt/cuda-pip/nvidia/cu13/lib \
+    && ln -s /opt/cuda-pip/nvidia/cudnn/lib/*.so.* . \
+    && ln -s libnvrtc.so.13 libnvrtc.so \
+    && ln -s libcublas.so.13 libcublas.so \
+    && ln -s libcudnn.so.9 libcudnn.so
+
+FROM installed AS cuda
+ENV CUDA_PATH=/opt/cuda-pip/nvidia/cu13 \
+    LD_LIBRARY_PATH=/opt/cuda-pip/nvidia/cu13/lib \
+    NVIDIA_DRIVER_CAPABILITIES=compute,utility
+CMD ["atelierd", "start", "--data", "/var/lib/atelier", "--http", "0.0.0.0:7860", \
+     "--backend", "cuda", "--model", "/usr/share/atelier/toy/model"]
+COPY --from=libraries /opt/cuda-pip /opt/cuda-pip
+
+# Last, so that it is the default target.
+FROM installed AS cpu
 CMD ["atelierd", "start", "--data", "/var/lib/atelier", "--http", "0.0.0.0:7860", \
      "--model", "/usr/share/atelier/toy/model"]

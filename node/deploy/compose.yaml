@@ -1,12 +1,12 @@
 # Three nodes on one Docker host. See docs/deployment.md.
 #
-#   docker compose -f node/deploy/compose.yaml up --build --wait
+#   make package images CUDA=0
+#   docker compose -f node/deploy/compose.yaml up --wait
 name: atelier
 
 x-node: &node
-  build:
-    context: ../..
-    dockerfile: node/deploy/Dockerfile
+  image: atelier
+  pull_policy: never
   command: [atelierd, start]
   init: true
   restart: unless-stopped

@@ -21,7 +21,7 @@ model:
   claim: ""
 
 voters:
-  # Built from node/deploy/Dockerfile.
+  # `make images` builds it as atelier:latest.
   image: registry.example.com/atelier:1
   # The number of URLs given to `atelier cluster init`. Changing it changes no membership.
   replicas: 3
@@ -61,7 +61,7 @@ voters:
   extraVolumeMounts: []
 
 workers:
-  # Built from node/deploy/Dockerfile.cuda.
+  # `make images` builds it as atelier:cuda.
   image: registry.example.com/atelier:1-cuda
   # Ignored if keda.enabled is true.
   replicas: 1
