@@ -15,6 +15,8 @@ use std::collections::{BTreeMap, VecDeque};
 /// Orders that are remembered, some 100 bytes each. Filled by jobs that succeed; at the brim the one that came first is
 /// forgotten.
 const ORDERS_MAX: usize = 10_000;
+/// The time that a change of the settings may take to commit, with a margin for the clocks.
+const SETTINGS_DELAY_MS: u64 = 60_000;
 
 #[derive(Default)]
 pub(super) struct Outputs {
@@ -68,18 +70,26 @@ fn order_of(state: &State, job: &Job) -> Option<Digest> {
     let is_known = worker.incarnation <= job.finished_ms && !worker.class.is_empty();
     // Nor does it tell which of several cards drew.
     let is_single = !worker.class.contains(BETWEEN_CLASSES);
-    let by = format!("{} {}", worker.class, worker.model);
+    let labels = (state.settings().labels_generated(), state.settings().labels_producer());
+    let by = format!("{} {} {labels:?}", worker.class, worker.model);
     let submit = &job.submit;
     let succeeded = job.phase == Phase::Succeeded;
-    (succeeded && is_known && is_single)
+    (succeeded && is_known && is_single && !may_have_earlier_labels(state, job))
         .then(|| order_digest(&submit.kind, &submit.parameters, &by))
+}
+
+fn may_have_earlier_labels(state: &State, job: &Job) -> bool {
+    let since_ms = job.submit.submitted_ms.saturating_sub(SETTINGS_DELAY_MS);
+    let recent = state.settings_history().filter(|record| record.author.at_ms >= since_ms);
+    recent.flat_map(|record| &record.after).any(|change| change.key.starts_with("labels."))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use atelier_state::{
-        ArtifactRef, Assign, Command, Complete, LogIndex, NodeId, RegisterNode, Reply, Submit,
+        ArtifactRef, Assign, Command, Complete, LogIndex, NodeId, RaiseFeatures, RegisterNode,
+        Reply, SetSettings, SettingChange, SettingValue, Submit,
     };
 
     /// A cluster of two workers, and what is compared there.
@@ -87,6 +97,7 @@ mod tests {
     struct World {
         state: State,
         outputs: Outputs,
+        now_ms: u64,
     }
 
     impl World {
@@ -111,7 +122,8 @@ mod tests {
         /// Has a node draw an order to such a picture at the time 100, and returns what was counted by then.
         fn draw(&mut self, node: u64, order: &'static str, picture: u8) -> u64 {
             let job = JobId(u128::from(self.state.applied().0));
-            self.apply(Command::Submit(Submit::new(job, "k", order.as_bytes().into())));
+            let submit = Submit::new(job, "k", order.as_bytes().into());
+            self.apply(Command::Submit(Submit { submitted_ms: self.now_ms, ..submit }));
             let incarnation = self.state.node(NodeId(node)).expect("it is registered").incarnation;
             let assign = Assign { job, node: NodeId(node), incarnation };
             let Reply::Assigned { token, .. } = self.apply(Command::Assign(assign)) else {
@@ -145,6 +157,20 @@ mod tests {
         assert_eq!(world.draw(2, "a dog", 8), 0);
         assert_eq!(world.draw(2, "a cat", 9), 1);
         assert_eq!(world.draw(1, "a cat", 7), 1);
+    }
+
+    #[test]
+    fn images_are_compared_only_under_the_same_label_settings() {
+        let mut world = World::default();
+        world.apply(Command::RaiseFeatures(RaiseFeatures { level: 25 }));
+        world.register(1, "a", 1);
+        world.draw(1, "a cat", 7);
+        let (key, value) = ("labels.generated".to_owned(), Some(SettingValue::Flag(true)));
+        let (changes, author) = (vec![SettingChange { key, value }], Default::default());
+        world.apply(Command::SetSettings(SetSettings { expected_version: 0, changes, author }));
+        assert_eq!(world.draw(1, "a cat", 7), 0, "it was running during the change");
+        world.now_ms = 2 * SETTINGS_DELAY_MS;
+        assert_eq!([8, 8, 9].map(|image| world.draw(1, "a cat", image)), [0, 0, 1]);
     }
 
     #[test]
