@@ -8,6 +8,7 @@ import re
 
 import httpx
 import PIL.Image
+import PIL.PngImagePlugin
 import pytest
 
 import atelier_client as atelier
@@ -242,6 +243,12 @@ def test_the_label_of_a_generated_image_survives_conversions(tmp_path):
         with PIL.Image.open(path) as image:
             assert label in image.info["xmp"]
         assert path.read_bytes().count(label) == 1
+
+    prompt = PIL.PngImagePlugin.PngInfo()
+    prompt.add_itxt("parameters", label)
+    PIL.Image.new("RGB", (8, 8)).save(tmp_path / "b.png", pnginfo=prompt)
+    path = atelier.Image((tmp_path / "b.png").read_bytes(), 0).save(tmp_path / "b.jpg")
+    assert label not in path.read_bytes()
 
 
 def test_the_nodes_of_a_workflow_come_in_any_order():

@@ -133,10 +133,13 @@ def _convert(source: Image, kind: str, quality: int | None) -> bytes:
 
 def _label_options(source: bytes, kind: str) -> dict[str, Any]:
     """Returns the options with which Pillow keeps the label of a generated image."""
+    if source.startswith(PNG_SIGNATURE):
+        # Only this chunk, because the prompt in another one may contain any text.
+        with PngImagePlugin.PngImageFile(io.BytesIO(source)) as png:
+            source = png.text.get("XML:com.adobe.xmp", "").encode()
     labels = _LABEL.findall(source)
     if not labels:
         return {}
-    # The last one, because the prompt precedes it and may contain any text.
     packet = _XMP_PACKET % labels[-1]
     if kind == "PNG":
         info = PngImagePlugin.PngInfo()
