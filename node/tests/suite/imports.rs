@@ -175,6 +175,9 @@ async fn an_inpainted_image_asks_for_its_mask_and_is_reproduced_with_it() {
     fs::write(&first, STANDARD.decode(response["images"][0].as_str().unwrap()).unwrap()).unwrap();
     let (code, said) = from(&inputs[..2]);
     assert!(code == Some(2) && said.contains("add --mask FILE"), "{said}");
+    fs::remove_file(&second).unwrap();
+    let (code, said) = from(&inputs);
+    assert!(code == Some(0) && said.contains("not imported: Webui inpainting"), "{said}");
     let info: Value = serde_json::from_str(response["info"].as_str().unwrap()).unwrap();
     body["infotext"] = info["infotexts"][0].clone();
     let repeated = post(&cluster, "/sdapi/v1/img2img", &body).await;

@@ -55,6 +55,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     let mask = source::picture(&mut fields, "mask");
     reused.has_mask = mask.is_some();
     let options = Options::read(&mut fields, mask.is_some(), &mut warnings);
+    reused.inpainting = options.describe_inpainting();
     let units = controlnet::take_units(&mut fields, &mut warnings);
     let unit = controlnet::only(&mut fields, units);
     if unit.as_ref().is_some_and(|it| it.image.is_some())
@@ -104,6 +105,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     let mut output = Output::from(Drawn::of(http, &call, &params.order, None).await?);
     output.finish(http, &call, finish).await?;
     output.size = Some(frame.size);
+    output.extras.push((super::png_info::INPAINTING, reused.inpainting));
     Ok(output.respond(http, &params))
 }
 
@@ -197,6 +199,18 @@ impl Options {
             only_masked: flag(fields, "inpaint_full_res", true).then_some(padding),
         };
         Options { strength, resize, inpainting }
+    }
+
+    /// Lists what is done to the mask and its area outside the job; empty if nothing is.
+    fn describe_inpainting(&self) -> String {
+        let Inpainting { invert, blur, fill, only_masked } = self.inpainting;
+        let steps = [
+            invert.then(|| "inverted".to_owned()),
+            (blur != (0, 0)).then(|| format!("blur {}x{}", blur.0, blur.1)),
+            fill.then(|| "filled".to_owned()),
+            only_masked.map(|padding| format!("only masked with padding {padding}")),
+        ];
+        Vec::from_iter(steps.into_iter().flatten()).join("; ")
     }
 
     /// Decodes and prepares the images. This blocks.

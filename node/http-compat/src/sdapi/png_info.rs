@@ -16,6 +16,8 @@ const INLINE_BYTES_MAX: usize = 4096;
 /// The name of the option `denoise` in the text. The webui has no field for it.
 const DENOISE: &str = "Denoise";
 const MASK_MODE: &str = "Mask mode";
+/// Records the inpainting options that a job does not have, so that an import reports their loss.
+pub(super) const INPAINTING: &str = "Webui inpainting";
 /// The fields of a request, and their names in the text.
 const NAMES: [(&str, &str); 23] = [
     ("shift", "Shift"),
@@ -52,6 +54,8 @@ pub(super) struct Reused {
     sets_strength: bool,
     /// Whether the request applies a mask.
     pub(super) has_mask: bool,
+    /// The request's own value of [`INPAINTING`].
+    pub(super) inpainting: String,
 }
 
 impl Reused {
@@ -91,7 +95,13 @@ impl Reused {
         if parameters.has_upscale() {
             fields.fill("enable_hr", json!(true));
         }
-        Reused { parameters, sets_guidance, sets_strength, has_mask: false }
+        Reused {
+            parameters,
+            sets_guidance,
+            sets_strength,
+            has_mask: false,
+            inpainting: String::new(),
+        }
     }
 
     /// The guidance of an image of the active version was set on purpose, as in the native API.
@@ -114,6 +124,8 @@ impl Reused {
         applied.extend(self.set_denoise(&mut wire::TextToImage::default()).then_some(DENOISE));
         let repeats_mask = self.has_mask && self.parameters.get(MASK_MODE) == Some("Hard");
         applied.extend(repeats_mask.then_some(MASK_MODE));
+        let repeats_options = self.parameters.get(INPAINTING) == Some(&self.inpainting);
+        applied.extend(repeats_options.then_some(INPAINTING));
         self.parameters.report(&http.gateway, &applied, request);
     }
 }
