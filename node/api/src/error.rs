@@ -12,9 +12,7 @@ use atelier_cluster::proposer::ProposeFailure;
 use atelier_ports::members::MembersError;
 use atelier_proto::metadata::{BOUND, LEADER, RETRY_AFTER, STORAGE};
 use atelier_state::Refusal;
-use atelier_state::limits::{
-    NODES_MAX, POOLS_MAX, REGISTERED_LORAS_MAX, VERSIONS_MAX, WEBHOOKS_PENDING_MAX,
-};
+use atelier_state::limits::{NODES_MAX, POOLS_MAX, REGISTERED_LORAS_MAX, VERSIONS_MAX};
 use atelier_state::pools::PoolRefusal;
 use atelier_state::registry::RegistryRefusal;
 use atelier_state::stars::StarLimit;
@@ -130,7 +128,7 @@ fn describe(refusal: &Refusal) -> Messages {
         &Refusal::StarsFull(limit, value) => stars_full(limit, value),
         Refusal::Webhook(WebhookRefusal::NotAllowed) => webhooks::webhook_not_allowed(),
         Refusal::Webhook(WebhookRefusal::TenantFull) => webhooks::tenant_webhooks_full(),
-        Refusal::Webhook(_) => webhooks::cluster_webhooks_full(WEBHOOKS_PENDING_MAX),
+        Refusal::Webhook(_) => webhooks::cluster_webhooks_full(),
         Refusal::RosterFull => errors::too_many_nodes(NODES_MAX),
         Refusal::IdempotencyConflict(job) => errors::idempotency_conflict(job),
         Refusal::UnknownJob => errors::job_unknown(),

@@ -8,10 +8,10 @@ pub use deliver::{Event, Rejection, Sender};
 use crate::jobs::submit::level_needed;
 use crate::messages::webhooks as text;
 use crate::{Gateway, RequestContext, convert, not_found, or_default, tenant_for, visible_job};
-use atelier_auth::{Permission, WebhookSigner};
+use atelier_auth::{Identity, Permission, WebhookSigner};
 use atelier_proto::client::v1 as wire;
 use atelier_state::webhooks::{Delivery, SetDelivery, Target};
-use atelier_state::{Command, Submit, features};
+use atelier_state::{Command, Job, State, Submit, features};
 use tonic::{Code, Status};
 
 impl Gateway {
@@ -90,4 +90,12 @@ impl Gateway {
         let refusal = || text::webhooks_need_token().status(Code::FailedPrecondition);
         self.parts.authenticator.webhook_signer().ok_or_else(refusal)
     }
+}
+
+/// Returns the webhook for the retry of a job. A caller of its tenant becomes the submitter; an
+/// operator does not, because that would give a revoked key's receiver signed links again.
+pub(crate) fn inherited(state: &State, failed: &Job, caller: &Identity) -> Option<Target> {
+    let first = &state.webhook(failed.id())?.target;
+    let own = caller.key().filter(|key| *key.tenant == *failed.submit.tenant);
+    Some(Target::new(first.url.clone(), own.map(|key| key.id).or(first.key)))
 }

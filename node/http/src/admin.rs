@@ -163,7 +163,7 @@ fn changes(
     let (mut changes, mut lists) = (Vec::new(), Vec::new());
     for (key, value) in asked {
         if list_field(&key).is_some() {
-            match items_of(value) {
+            match items_of(&key, value) {
                 Some(items) => lists.push(wire::ListSetting { key, items, ..Default::default() }),
                 None => {
                     let expected = "an array of strings, names separated by commas, or null";
@@ -192,9 +192,11 @@ fn changes(
     (changes, lists)
 }
 
-fn items_of(value: Value) -> Option<Vec<String>> {
+fn items_of(key: &str, value: Value) -> Option<Vec<String>> {
     match value {
         Value::Null => Some(Vec::new()),
+        // A company's name may have a comma.
+        Value::String(text) if key == "labels.producer" && !text.is_empty() => Some(vec![text]),
         Value::String(text) => {
             let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
             Some(items.map(str::to_owned).collect())

@@ -123,15 +123,15 @@ impl State {
     fn encode_webhooks(&self, encoder: &mut Encoder) {
         if encoder.level >= features::WEBHOOKS {
             encoder.list(self.webhooks.records.iter(), |out, (job, webhook)| {
-                let Webhook { target: Target { url, key }, delivery, round, requested_ms, changed } =
-                    webhook;
+                let Webhook { target, delivery, round, requested_ms, changed } = webhook;
+                let Target { url, key } = target;
                 out.bytes(&job.to_bytes());
                 out.text(url);
                 out.list(*key, Encoder::number);
                 out.list(delivery.to_numbers().map(u64::from), Encoder::number);
                 out.number(round.0);
                 out.number(*requested_ms);
-out.number(changed.0);
+                out.number(changed.0);
             });
         }
     }

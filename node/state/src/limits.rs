@@ -34,6 +34,8 @@ pub const ENDED_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 pub const STAR_JOBS_MAX: u64 = 100_000;
 /// Jobs of all tenants whose webhook is pending. At the limit, jobs with a webhook are refused.
 pub const WEBHOOKS_PENDING_MAX: u64 = 100_000;
+/// Bytes of those jobs' requests. They cannot be purged, and must leave room for other finished jobs.
+pub(crate) const WEBHOOKS_PENDING_BYTES_MAX: usize = 512 << 20;
 /// Bytes of a webhook's URL.
 pub const WEBHOOK_URL_BYTES_MAX: usize = 512;
 /// MB of the records of starred jobs, so that retention can always meet [`ENDED_BYTES_MAX`]. Filled by clients; at the

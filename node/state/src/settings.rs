@@ -522,7 +522,8 @@ impl Settings {
         check_lists(values.keys())?;
         let has_producer = values.keys().any(|key| key.starts_with(labels::PRODUCER));
         if has_producer && !values.contains_key(labels::GENERATED.key) {
-            return Err("labels.producer needs labels.generated=true; change both".to_owned());
+            let remedy = "also set labels.generated=true, or labels.producer=default";
+            return Err(format!("a producer needs labels; {remedy}"));
         }
         let (after, author) = (changes.to_vec(), author.clone());
         self.history.push_back(Arc::new(SettingsRecord { version, before, after, author }));

@@ -102,7 +102,7 @@ pub enum WebhookRefusal {
     /// The tenant is at `webhooks.tenant_pending_max`.
     #[error("the tenant has too many pending webhooks")]
     TenantFull = 2,
-    /// The cluster is at [`WEBHOOKS_PENDING_MAX`](crate::limits::WEBHOOKS_PENDING_MAX).
+    /// The cluster is at its limit, in jobs or in bytes.
     #[error("the cluster has too many pending webhooks")]
     ClusterFull = 3,
 }
@@ -213,6 +213,8 @@ pub(crate) struct Webhooks {
     pub(crate) pending: u64,
     /// The same by tenant; none is 0.
     pub(crate) tenants: OrdMap<Arc<str>, u64>,
+    /// Of the requests of their jobs.
+    pub(crate) pending_bytes: usize,
     /// Of the finished jobs' records.
     pub(crate) bytes: u64,
 }
@@ -230,6 +232,7 @@ impl Webhooks {
         self.bytes += u64::from(is_finished) * (RECORD_BYTES + webhook.target.url.len() as u64);
         if is_pending {
             self.pending += 1;
+            self.pending_bytes += job.submit.text_bytes();
             *self.tenants.entry(Arc::clone(&job.submit.tenant)).or_default() += 1;
         }
         if is_pending && is_finished {
@@ -244,6 +247,7 @@ impl Webhooks {
         self.bytes -= u64::from(is_finished) * (RECORD_BYTES + webhook.target.url.len() as u64);
         if is_pending {
             self.pending -= 1;
+            self.pending_bytes -= job.submit.text_bytes();
             match self.tenants.get_mut(&job.submit.tenant).expect("its tenant is counted") {
                 1 => drop(self.tenants.remove(&job.submit.tenant)),
                 count => *count -= 1,

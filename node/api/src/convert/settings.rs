@@ -40,7 +40,8 @@ impl WantedSettings {
                 let urls = items.iter().map(|url| normalize_url(&key, url));
                 items = urls.collect::<Result<_, _>>().map_err(|fault| Invalid::of(vec![fault]))?;
             }
-            items.iter().for_each(|item| check_name("an item of a list", item, &mut faults));
+            let name = list_field(&key).map_or("an item of a list", |field| field.key);
+            items.iter().for_each(|item| check_name(name, item, &mut faults));
             if wanted.contains_key(&key) {
                 faults.push(format!("{key}: expected one change of a setting, got two"));
             }

@@ -13,12 +13,13 @@ use url::Url;
 pub(super) fn normalize_url(field: &str, text: &str) -> Result<String, String> {
     let check_length = |text: &str| match text.len() {
         ..=WEBHOOK_URL_BYTES_MAX => Ok(()),
-        got => Err(format!("{field}: expected at most {WEBHOOK_URL_BYTES_MAX} bytes, got {got}")),
+        got => Err(format!(
+            "{field}: expected at most {WEBHOOK_URL_BYTES_MAX} bytes when percent-encoded, got {got}"
+        )),
     };
     check_length(text)?;
-    let url = Url::parse(text).map_err(|error| {
-        format!("{field}: expected a URL such as https://app.example.com/hooks ({error})")
-    })?;
+    let url = Url::parse(text)
+        .map_err(|error| format!("{field}: expected a URL with a scheme and a host ({error})"))?;
     check_length(url.as_str())?;
     // A receiver that decodes these could leave the allowed path.
     let path = url.path().to_ascii_lowercase().replace("%2e", ".");

@@ -9,13 +9,14 @@ use atelier_state::{LogIndex, State};
 /// Returns nothing for a cluster that does not use webhooks.
 pub(crate) fn check(state: &State, now_ms: u64) -> Option<wire::Finding> {
     let check = text::check_webhooks();
-    let Some((_, oldest)) = state.webhook_backlog(LogIndex(0)).next() else {
+    let Some((job, oldest)) = state.webhook_backlog(LogIndex(0)).next() else {
         let is_used = !state.settings().list(WEBHOOKS_ALLOW).is_empty();
         return is_used.then(|| passed(check, text::webhooks_current()));
     };
     let (age_s, origin) = (state.webhook_backlog_age_s(now_ms), oldest.target.origin());
     let mut found = vec![text::webhook_backlog(state.webhook_backlog_count(), age_s / 60)];
-    found.extend(oldest.delivery.failure().map(|it| text::webhook_attempt_failed(origin, it)));
+    let failure = oldest.delivery.failure();
+    found.extend(failure.map(|it| text::webhook_attempt_failed(job.id(), origin, it)));
     Some(match age_s > WEBHOOK_WARN_S {
         true => warning(check, found, text::fix_webhooks()),
         false => passed(check, found),

@@ -7,6 +7,7 @@ use crate::jobs::key_limits::Allowance;
 use crate::jobs::submit::Capacity;
 use crate::messages::errors;
 use crate::models::check_served;
+use crate::webhooks::inherited;
 use crate::{Gateway, RequestContext, not_found, visible_job};
 use crate::{JobFilter, Listed, beside};
 use atelier_cluster::proposer::ProposeFailure;
@@ -195,7 +196,7 @@ impl Gateway {
             }
             let submit = convert::retry(job, self.stamp(&view.state));
             Capacity::beside(&view.state, self).take(&view.state, &submit)?;
-            let webhook = view.state.webhook(failed).map(|webhook| webhook.target.clone());
+            let webhook = inherited(&view.state, job, &context.principal.identity);
             drop(view);
             self.check_key_limits_of(context, &submit).await?;
             let what = format!("retrying job {failed}");

@@ -139,6 +139,17 @@ async fn a_batch_and_a_retry_have_their_webhooks() {
     let again = world.gateway.retry(&context(), &job.to_string()).await.expect("accepted").job_id;
     assert_eq!(deliver_for(&world, 60).await("ok"), [0]);
     assert_eq!(shown(&world, &again).await, ["waiting", ""]);
+    let state = world.gateway.view().state;
+    let key_for = |caller: RequestContext| {
+        let failed = state.job(job).expect("retained");
+        crate::webhooks::inherited(&state, failed, &caller.principal.identity)
+            .expect("a webhook")
+            .key
+    };
+    assert_eq!(
+        [keyed(Role::Generate, "default"), keyed(Role::Admin, "")].map(key_for),
+        [Some(1), None]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -162,17 +173,20 @@ async fn retries_back_off_for_a_day_and_a_repeated_failure_is_logged_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_receivers_delay_no_other_host_and_tenants_take_turns_on_one() {
+async fn slow_receivers_delay_no_other_host_and_no_other_tenant() {
     let hosts = Vec::from_iter((0..20).map(|host| format!("http://h{host}")));
     let world = allowing(&Vec::from_iter(hosts.iter().map(String::as_str))).await;
     for host in hosts[2..].iter().cycle().take(90) {
         finish(&world, "greedy", &format!("{host}/many/hang")).await;
         finish(&world, "ada", "http://h0/hang").await;
     }
-    finish(&world, "ada", "http://h1/ok").await;
-    finish(&world, "bob", "http://h0/ok").await;
-    let attempts = deliver_for(&world, 16).await;
-    assert_eq!(attempts("ok"), [0, 0]);
+    let later = async {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        finish(&world, "ada", "http://h1/ok").await;
+        finish(&world, "bob", "http://h0/ok").await;
+    };
+    let (attempts, ()) = tokio::join!(deliver_for(&world, 16), later);
+    assert_eq!(attempts("ok"), [2, 2]);
     assert_eq!(attempts("h0/hang"), [[0; 4], [15; 4]].concat());
     assert_eq!(attempts("many/hang"), [[0; 16], [15; 16]].concat());
 }

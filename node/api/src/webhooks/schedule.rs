@@ -11,6 +11,9 @@ use std::time::Duration;
 const RUNNING_MAX: usize = 64;
 const TENANT_RUNNING_MAX: usize = 16;
 const ORIGIN_RUNNING_MAX: usize = 4;
+/// The origin's limit for a tenant that has no attempt there. Behind a shared gateway, one tenant's
+/// slow receiver thus delays no other tenant.
+const SHARED_ORIGIN_RUNNING_MAX: usize = 16;
 
 /// The next attempt of a webhook's round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,8 +115,10 @@ impl Schedule {
     fn open_lanes(&self) -> impl Iterator<Item = (&Lane, Duration, u64)> {
         let running = &self.running;
         let open = self.queues.iter().filter(move |(lane, _)| {
+            let origin_max =
+                if running.contains(lane) { ORIGIN_RUNNING_MAX } else { SHARED_ORIGIN_RUNNING_MAX };
             running.len() < RUNNING_MAX
-                && running.iter().filter(|it| it.origin == lane.origin).count() < ORIGIN_RUNNING_MAX
+                && running.iter().filter(|it| it.origin == lane.origin).count() < origin_max
                 && running.iter().filter(|it| it.tenant == lane.tenant).count() < TENANT_RUNNING_MAX
         });
         open.filter_map(|(lane, queue)| Some((lane, queue.attempts.first()?.due, queue.last_turn)))

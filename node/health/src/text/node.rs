@@ -125,7 +125,8 @@ message_catalog! {
     pub webhooks_current() = "no webhook awaits delivery";
     pub webhook_backlog(count, minutes) =
         "webhooks that await delivery: {count}; the oldest has been due for {minutes} min";
-    pub webhook_attempt_failed(origin, reason) = "its last attempt at {origin} failed: {reason}";
+    pub webhook_attempt_failed(job, origin, reason) =
+        "the last attempt for job {job} at {origin} failed: {reason}";
     pub fix_webhooks() =
         "repair the receiver, and check that webhooks.allow lists it; attempts continue for 24 hours";
 

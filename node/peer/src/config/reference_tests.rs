@@ -44,9 +44,14 @@ fn cluster_settings() -> String {
     let weight = settings::field(&format!("{WEIGHT_PREFIX}tenant")).expect("tenants have weights");
     let mut fields = Vec::from_iter(settings::fields().copied());
     fields.push(*weight);
+    fields.extend(settings::LIST_FIELDS);
     fields.sort_by_key(|field| field.key);
     let mut text = format!("\n## Cluster settings\n\n{TABLE}");
     for field in fields {
+        if settings::LIST_FIELDS.contains(&field) {
+            text += &row(field.key, "empty", "text", field.about);
+            continue;
+        }
         let values = match field.default {
             SettingValue::Flag(_) => "true or false".to_owned(),
             SettingValue::Number(_) => format!("{} to {} {}", field.least, field.most, field.unit),

@@ -1,7 +1,7 @@
 //! Accepts jobs with a webhook, and records deliveries.
 
 use crate::command::{Command, Submit};
-use crate::limits::WEBHOOKS_PENDING_MAX;
+use crate::limits::{WEBHOOKS_PENDING_BYTES_MAX, WEBHOOKS_PENDING_MAX};
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::state::State;
 use crate::webhooks::{Delivery, SetDelivery, Target, Webhook, WebhookRefusal};
@@ -82,7 +82,8 @@ impl State {
         if own >= self.settings.webhooks_tenant_pending_max() {
             return Err(WebhookRefusal::TenantFull.into());
         }
-        let has_room = self.webhooks.pending < WEBHOOKS_PENDING_MAX;
+        let has_room = self.webhooks.pending < WEBHOOKS_PENDING_MAX
+            && self.webhooks.pending_bytes < WEBHOOKS_PENDING_BYTES_MAX;
         has_room.then_some(()).ok_or(WebhookRefusal::ClusterFull.into())
     }
 }

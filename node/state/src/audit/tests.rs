@@ -69,13 +69,13 @@ fn artifact_index_that_differs_is_found() {
 fn list_or_rank_that_differs_is_found() {
     found(Invariant::S7, |state| {
         let succeeded = job(state, 3);
-        state.lists.remove(&succeeded);
+        state.lists.remove(&succeeded, &state.webhooks);
     });
     found(Invariant::S7, |state| {
         let mut moved = job(state, 3);
-        state.lists.remove(&moved);
+        state.lists.remove(&moved, &state.webhooks);
         moved.submit.tenant = "another".into();
-        state.lists.insert(&moved);
+        state.lists.insert(&moved, &state.webhooks);
     });
     found(Invariant::S7, |state| state.lists.ranks[1].bytes.tenants.clear());
 }

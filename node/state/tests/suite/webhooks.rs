@@ -3,7 +3,7 @@
 use crate::story::{apply_audited, check, command};
 use atelier_state::purge::{self, Excess};
 use atelier_state::webhooks::{Delivery, Failure, SetDelivery, Target, WebhookRefusal};
-use atelier_state::{Command, JobId, LogIndex, Refusal, Reply, State};
+use atelier_state::{Command, JobId, LogIndex, Refusal, Reply, State, Submit};
 
 const URL: &str = "https://app/hooks/1";
 
@@ -95,9 +95,23 @@ fn webhooks_and_labels_need_level_25_and_a_producer_needs_the_label() {
     assert_eq!(submit(&mut state, "submit j1", URL), Err(Refusal::Unsupported(24)));
     check(
         "raise 25 -> done
-         list v0 labels.producer +acme -> refused: labels.producer needs labels.generated=true; change both
+         list v0 labels.producer +acme -> refused: a producer needs labels; also set labels.generated=true, or labels.producer=default
          set v0 labels.generated=true -> done
          list v1 labels.producer +acme +beta -> refused: labels.producer: expected one name, got 2
          list v1 labels.producer +acme -> done",
     );
+}
+
+#[test]
+fn pending_webhooks_take_at_most_half_of_the_bytes_for_finished_jobs() {
+    let (mut state, parameters) = (pending(), bytes::Bytes::from(vec![0; 16_000]));
+    run(&mut state, &["set v1 webhooks.tenant_pending_max=100000"]);
+    let refusal = (2..40_000).find_map(|job| {
+        let submit =
+            Submit { tenant: "a".into(), ..Submit::new(JobId(job), "k", parameters.clone()) };
+        let command = Command::WithWebhook(Target::new(URL, None), Command::Submit(submit).into());
+        Some(state.apply(LogIndex(9), &command)).filter(|it| matches!(it, Reply::Refused(_)))
+    });
+    assert_eq!(refusal, Some(Reply::Refused(WebhookRefusal::ClusterFull.into())));
+    assert_eq!(state.jobs_count() / 1_000, 33);
 }

@@ -110,7 +110,7 @@ fn a_pending_webhook_survives_a_purge_and_a_restore_and_a_rehearsal_sends_none()
     let linked = cluster.http(PRIMARY, "", &image_path(&cluster, &event), None);
     assert!(linked == (200, cluster.image(PRIMARY, &id)));
 
-    cluster.cli(&["key", "revoke", "app", "--yes"]).ok();
+    cluster.cli(&["key", "revoke", "app"]).ok();
     cluster.cli(&["webhook", "redeliver", &id]).ok();
     let event = eventually("it is redelivered", || of_job(&cluster).get(before + 1).cloned());
     assert_eq!(image_path(&cluster, &event), format!("/api/v1/jobs/{id}/images/0"));

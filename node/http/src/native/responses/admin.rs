@@ -39,7 +39,7 @@ responses! {
     Config(reply: &wire::SettingsReply) {
         version: u64,
         settings: Vec<Setting> = list(&reply.settings, Setting::new),
-        /// The settings that are lists: comfy.pool, and every other one that has items
+        /// The settings that are lists; a pool's only if it has items
         lists: Vec<ListSetting> = list(&reply.lists, ListSetting::new),
     };
 

@@ -399,7 +399,7 @@ export const errors: Record<string, string> = {
     "webhook：此 URL 不在设置 webhooks.allow 允许的范围内；请让管理员添加其协议、主机、端口和路径",
   tenant_webhooks_full:
     "该租户未送达的 Webhook 已达到 webhooks.tenant_pending_max 的上限；请检查接收方，稍后重试",
-  cluster_webhooks_full: "集群已有 {limit} 个未送达的 Webhook，达到上限；请稍后重试",
+  cluster_webhooks_full: "集群中未送达的 Webhook 已达到上限；请稍后重试，或告知运维人员",
   webhook_missing: "任务 {job} 提交时未指定 Webhook",
   webhook_not_due: "任务 {job} 尚未结束；其 Webhook 将在结束时投递",
 };

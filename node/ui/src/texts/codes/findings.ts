@@ -92,7 +92,7 @@ export const findings: Record<string, string> = {
   fix_archive_storage: "请在每个节点上设置 storage.url，并依次重启",
   webhooks_current: "没有等待投递的 Webhook",
   webhook_backlog: "{count} 个 Webhook 等待投递；最早的已等待 {minutes} 分钟",
-  webhook_attempt_failed: "最近一次向 {origin} 投递失败：{reason}",
+  webhook_attempt_failed: "任务 {job} 最近一次向 {origin} 投递失败：{reason}",
   fix_webhooks: "请修复接收方，并确认 webhooks.allow 包含它；重试会持续 24 小时",
 
   // Backups.
