@@ -5,16 +5,22 @@
 set -euo pipefail
 daemon=$(realpath "$1") cli=$(realpath "$2") archive=$(realpath "$3")
 model=$(realpath "$(dirname "$0")/../../diffusion/toy/model")
-api=http://127.0.0.1:19860/api/v1
+api=http://127.0.0.1:28860/api/v1
 work=$(mktemp -d)
 cd "$work"
 mkdir backups bucket
-"$daemon" start --node 1 --cluster test --data data --model "$model" --log warn \
-  --http 127.0.0.1:19860 --grpc 127.0.0.1:19861 --set backup.directory=backups \
+# The data directory links to the model's files, and must not name the checkout.
+cp -r "$model" model
+# The audit log would name the user.
+unset USER
+export ATELIER_CLUSTER_TOKEN=the-token-of-a-released-cluster-1
+"$daemon" start --node 1 --cluster test --data data --model model --log warn \
+  --http 127.0.0.1:28860 --grpc 127.0.0.1:28861 --set backup.directory=backups \
   --set storage.url="file://$work/bucket" --set backup.storage=true &
-trap 'kill $! 2>/dev/null || true; rm -rf "$work"' EXIT
+trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$work"' EXIT
 
-atelier() { "$cli" --endpoints http://127.0.0.1:19861 "$@" >/dev/null; }
+export ATELIER_ENDPOINTS=http://127.0.0.1:28861
+atelier() { "$cli" "$@" >/dev/null; }
 field() { python3 -c 'import json, sys; print(json.load(sys.stdin)[sys.argv[1]])' "$1"; }
 # Submits a job under an idempotency key, records the request and prints the job's id.
 submit() {
@@ -30,15 +36,37 @@ sleep 3 # The feature level rises after the start.
 atelier config set jobs.attempts_max=5 retention.age_s=315360000
 cat=$(submit cat default '"prompt": "a cat on a blue background", "wait": true')
 submit pair studio '"prompt": "蓝色背景上的猫", "count": 2, "priority": 8, "wait": true' >/dev/null
-"$cli" --endpoints http://127.0.0.1:19861 key create shop --role generate >expected/shop.key
+"$cli" key create shop --role generate >expected/shop.key
+"$cli" key create trial --role generate --jobs-per-minute 60 --images-per-day 3 >expected/trial.key
 python3 - <<'END'
-import json, struct
-name, ones = "transformer.layers.0.attention.to_v.lora_%s.weight", struct.pack("<192f", *[0.1] * 192)
-parts = {"A": ([1, 192], [0, 768]), "B": ([192, 1], [768, 1536])}
-head = json.dumps({name % part: {"dtype": "F32", "shape": shape, "data_offsets": at} for part, (shape, at) in parts.items()})
-open("ink.safetensors", "wb").write(struct.pack("<Q", len(head)) + head.encode() + 2 * ones)
+import glob, json, math, struct
+
+def write(path, shapes, value):
+    """Writes tensors of one value, which compress well."""
+    head, data = {}, b""
+    for name, shape in shapes.items():
+        start, data = len(data), data + struct.pack("<f", value) * math.prod(shape)
+        head[name] = {"dtype": "F32", "shape": shape, "data_offsets": [start, len(data)]}
+    head = json.dumps(head).encode()
+    open(path, "wb").write(struct.pack("<Q", len(head)) + head + data)
+
+lora = "transformer.layers.0.attention.to_v.lora_%s.weight"
+write("ink.safetensors", {lora % "A": [1, 192], lora % "B": [192, 1]}, 0.1)
+
+# ControlNet Union 1.0 with one layer: copies of the model's blocks, and two projections.
+shapes = {}
+for path in glob.glob("model/transformer/*.safetensors"):
+    file = open(path, "rb")
+    for name, tensor in json.loads(file.read(*struct.unpack("<Q", file.read(8)))).items():
+        if name.startswith(("all_x_embedder.", "noise_refiner.", "layers.0.")):
+            shapes["control_" + name] = tensor["shape"]
+for name in "control_layers.0.before_proj", "control_layers.0.after_proj":
+    shapes |= {name + ".weight": [192, 192], name + ".bias": [192]}
+write("edges.safetensors", shapes, 0.001)
 END
 atelier lora add ink ink.safetensors
+atelier controlnet add edges edges.safetensors
+"$cli" controlnet list --format json | grep -o '[0-9a-f]\{64\}' >expected/edges.digest
 # After its purge, only the bucket has this job.
 kept=$(curl -fsS "$api/jobs" --json '{"prompt": "an owl", "steps": 2, "keep": true, "wait": true}' | field id)
 until [ "$(curl -fsS "$api/jobs/$kept" | field archive)" = archived ]; do sleep 1; done
@@ -56,16 +84,22 @@ submit queued default "\"prompt\": \"a fish\", \"image\": \"$input\", \"strength
 # A client that disconnects cancels its job, with a stored reason.
 curl -s --max-time 1 "${api%/api/v1}/sdapi/v1/txt2img" --json '{"prompt": "a cow", "width": 64, "height": 64}' || true
 until [ "$(curl -fsS "$api/jobs?phase=cancelled" | grep -o '"prompt"' | wc -l)" = 2 ]; do sleep 1; done
+# This worker never leaves, so the data directory and the backups have its record.
+slots=$(curl -fsS "$api/scaling" | field slots)
+"$daemon" start --ephemeral --join "$ATELIER_ENDPOINTS" --data worker --log warn \
+  --http 127.0.0.1:28862 --grpc 127.0.0.1:28863 &
+until [ "$(curl -fsS "$api/scaling" | field slots)" -gt "$slots" ]; do kill -0 $!; sleep 1; done
 atelier cluster backup
 
-for path in jobs config config/history; do curl -fsS "$api/$path" >"expected/${path//\//-}.json"; done
+for path in jobs config config/history scaling; do curl -fsS "$api/$path" >"expected/${path//\//-}.json"; done
+curl -fsS "$api/usage?daily=true" >expected/usage.json
 for image in cat/0 pair/0 pair/1 edit/0; do
   id=$(cat "expected/${image%/*}.id")
   curl -fsS "$api/jobs/$id/images/${image#*/}" >"expected/$id-${image#*/}.png"
 done
 # Killed, so that the journal and the log still hold what a clean stop would have moved.
-kill -9 $!
-wait $! || true
+kill -9 $(jobs -p)
+wait
 # Each is a file of the bundled model, which the test puts back.
-find bucket/models/blobs -name 0 -size +100k -delete
+find bucket/models/blobs -name 0 -size +100k -not -path "*/$(cat expected/edges.digest)/*" -delete
 tar --sparse --owner=0 --group=0 -czf "$archive" data backups bucket expected

@@ -2,9 +2,11 @@
 //!
 //! `tests/released/write.sh` wrote the archive with that release's programs. It holds a data
 //! directory, a backup directory, from level 13 a bucket, and the responses that the release gave.
+//! From level 17 it has a ControlNet, usage, a key with limits and an ephemeral worker's record.
 
 use crate::support::{Cluster, Setup, ends, risen, today};
 use atelier_client::{Author, BackupDestination, SettingChange, SettingValue};
+use atelier_testing::eventually;
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -79,7 +81,7 @@ pub(crate) fn assert_same_image(served: &[u8], released: &[u8]) {
     }
 }
 
-async fn assert_complete(cluster: &Cluster, expected: &Path) {
+async fn assert_complete(cluster: &Cluster, level: u32, expected: &Path) {
     let recorded = |name: &str| json(&fs::read(expected.join(name)).unwrap());
     let jobs = &recorded("jobs.json")["jobs"];
     assert_eq!(jobs.as_array().unwrap().len(), 6);
@@ -109,6 +111,12 @@ async fn assert_complete(cluster: &Cluster, expected: &Path) {
         assert_eq!(json(&curl(cluster, "jobs", &arguments))["id"], id.trim(), "{key}");
     }
 
+    if level >= 17 {
+        assert_same_usage(cluster, &recorded("usage.json"));
+        assert_eq!(recorded("scaling.json")["ephemeral_workers"], 1);
+        assert_old_worker_is_removed(cluster);
+    }
+
     // The queued job still has its input image.
     let client = cluster.client();
     let resume =
@@ -116,6 +124,50 @@ async fn assert_complete(cluster: &Cluster, expected: &Path) {
     client.set_settings(None, &[resume], &Author::default()).await.unwrap();
     let queued = fs::read_to_string(expected.join("queued.id")).unwrap();
     ends(&client, &[queued.trim().parse().unwrap()]).await;
+
+    if level >= 17 {
+        assert_key_is_limited(cluster, expected);
+        assert_controlnet_works(cluster, expected);
+    }
+}
+
+fn assert_same_usage(cluster: &Cluster, usage: &Value) {
+    assert!(usage["rows"][0].is_object(), "{usage}");
+    let [since, until] = ["since", "until"].map(|name| usage[name].as_str().unwrap());
+    let path = format!("usage?daily=true&since={since}&until={until}");
+    assert_contains(&json(&curl(cluster, &path, &[])), usage, "usage");
+}
+
+/// A worker of 0.2.0 was a learner, which would hold back the feature level.
+fn assert_old_worker_is_removed(cluster: &Cluster) {
+    eventually("the old worker is removed and the feature level rises", || {
+        let [status, scaling] = ["cluster", "scaling"].map(|path| json(&curl(cluster, path, &[])));
+        let is_removed =
+            status["members"].as_array()?.len() == 1 && scaling["ephemeral_workers"] == 0;
+        (is_removed && status["features"].as_u64()? > 17).then_some(())
+    });
+}
+
+fn assert_key_is_limited(cluster: &Cluster, expected: &Path) {
+    let key = fs::read_to_string(expected.join("trial.key")).unwrap();
+    let key = format!("Authorization: Bearer {}", key.trim());
+    let job = r#"{"prompt": "a cat", "count": 4}"#;
+    let response = json(&curl(cluster, "jobs", &["--no-fail", "-H", &key, "--json", job]));
+    let detail = &response["error"]["details"][0];
+    assert_eq!(detail["code"], "job_exceeds_key_limit", "{response}");
+    assert_eq!(detail["args"]["limit"], "3");
+}
+
+fn assert_controlnet_works(cluster: &Cluster, expected: &Path) {
+    let edit = json(&fs::read(expected.join("edit.request")).unwrap());
+    let job = serde_json::json!({
+        "prompt": "a cat", "width": 64, "height": 64, "steps": 2, "wait": true,
+        "control": "edges", "control_image": edit["body"]["image"],
+    });
+    let job = json(&curl(cluster, "jobs", &["--json", &job.to_string()]));
+    let digest = fs::read_to_string(expected.join("edges.digest")).unwrap();
+    assert_eq!(job["phase"], "succeeded", "{job}");
+    assert_eq!(job["controlnet_digests"]["edges"], digest.trim());
 }
 
 /// Stores each file of a model as its only piece, which the archive leaves out.
@@ -142,7 +194,7 @@ async fn a_data_directory_of_each_release_opens_whole() {
         let (mut cluster, archive) = unpack(level);
         fs::rename(archive.path().join("data"), cluster.data_of(1)).unwrap();
         cluster.start_all();
-        assert_complete(&cluster, &archive.path().join("expected")).await;
+        assert_complete(&cluster, level, &archive.path().join("expected")).await;
         if level >= 13 {
             assert_key_and_lora_work(&cluster, &archive.path().join("expected"));
         }
@@ -163,7 +215,7 @@ async fn a_backup_of_each_release_is_restored_whole() {
         let (mut cluster, archive) = unpack(level);
         restore(&cluster, archive.path().join("backups/test-node-1"));
         cluster.start_all();
-        assert_complete(&cluster, &archive.path().join("expected")).await;
+        assert_complete(&cluster, level, &archive.path().join("expected")).await;
     }
 }
 
@@ -185,7 +237,7 @@ async fn a_bucket_of_each_release_gives_its_backup_and_its_kept_result() {
         let expected = archive.path().join("expected");
         restore(&cluster, url);
         cluster.start_all();
-        assert_complete(&cluster, &expected).await;
+        assert_complete(&cluster, level, &expected).await;
         assert_key_and_lora_work(&cluster, &expected);
         let kept = fs::read_to_string(expected.join("kept.id")).unwrap();
         assert_eq!(json(&curl(&cluster, "kept", &[]))["jobs"][0]["id"], kept.trim());
