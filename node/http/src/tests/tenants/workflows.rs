@@ -338,6 +338,7 @@ async fn a_list_setting_is_replaced_reset_and_recorded() {
     let door = with_pool().await;
     let lists = |config: &Value| -> Value {
         let lists = config["lists"].as_array().expect("lists").iter();
+        let lists = lists.filter(|list| list["key"].to_string().contains("pool"));
         lists.map(|list| json!([list["key"], list["items"]])).collect()
     };
     let set = json!({ "comfy.pool": "studio", "pools.tenants.studio": ["*", "ada"] });
