@@ -31,7 +31,7 @@ class WebhookEvent:
     """A verified delivery."""
 
     id: str
-    """The same in every delivery for one job, so use it to detect duplicates."""
+    """Detects duplicates together with `timestamp`, since a later job may reuse the id."""
     type: str
     """`job.succeeded`, `job.failed` or `job.cancelled`."""
     timestamp: datetime
