@@ -96,6 +96,8 @@ enum Verb {
         /// How many seeds of the cluster rig each may take; of the core rig ten times as many.
         #[arg(long, default_value_t = 500)]
         seeds: u64,
+        #[command(flatten)]
+        hints: verbs::hints::Hints,
     },
     /// Run one seed and write what clients asked and were told, for other checkers.
     History {
@@ -190,7 +192,7 @@ fn obey(command: Verb) -> anyhow::Result<ExitCode> {
         Verb::Replay { which, until } => verbs::replay::run(&which, until),
         Verb::Coverage { batch } => verbs::coverage::run(&batch),
         Verb::Hash { batch } => verbs::hash::run(&batch),
-        Verb::Mutants { only, seeds } => verbs::mutants::run(&only, seeds),
+        Verb::Mutants { only, seeds, hints } => verbs::mutants::run(&only, seeds, &hints),
         Verb::History { which, format } => verbs::history::write(&which, format),
     }
 }

@@ -63,10 +63,11 @@ pub enum Mutant {
 #[cfg(feature = "mutants")]
 mod planted {
     use super::Mutant;
-    use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+    use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
     static ACTIVE: AtomicU8 = AtomicU8::new(0);
     static READINGS: AtomicU64 = AtomicU64::new(0);
+    static REACHED: [AtomicBool; 256] = [const { AtomicBool::new(false) }; 256];
 
     /// Plants a bug in this process, or none; what stands for clock and chance begins anew.
     pub fn plant(mutant: Option<Mutant>) {
@@ -84,7 +85,18 @@ mod planted {
     }
 
     pub(super) fn is_active(bug: u8) -> bool {
+        let reached = &REACHED[usize::from(bug)];
+        // Parallel simulations would contend for the cache line if every call wrote to it.
+        if !reached.load(Ordering::Relaxed) {
+            reached.store(true, Ordering::Relaxed);
+        }
         ACTIVE.load(Ordering::Relaxed) == bug
+    }
+
+    /// Returns the values of the bugs, planted or not, whose code was reached since the last call.
+    pub fn take_reached() -> Vec<u8> {
+        let take = |bug: &u8| REACHED[usize::from(*bug)].swap(false, Ordering::Relaxed);
+        (0..=u8::MAX).filter(take).collect()
     }
 
     /// What a clock would show instead of what was agreed upon: each reading is later than the one

@@ -1,9 +1,11 @@
 //! Runs plans with a bug until one of them shows it.
 
+use super::seed_order::SeedOrder;
 use super::{Bug, Entry};
 use crate::scenario::{Broken, Scenario};
 use crate::{core, panics, processor};
 use atelier_state::mutants::{self as product, Mutant};
+use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 use std::time::Duration;
 
@@ -108,27 +110,66 @@ pub fn kept(bug: Bug) -> Option<&'static str> {
 ///
 /// A process hunts one at a time: which bug is on is the process's choice.
 pub fn hunt(entry: &Entry, seeds: u64, begins: impl Fn(u64)) -> (Option<Found>, Duration) {
-    panics::watch();
-    let begun = processor::spent();
-    let own = KEPT.iter().filter(|(mutant, ..)| entry.bug == Bug::Product(*mutant));
-    let kept = own.flat_map(|(_, path, plan)| {
-        let plan = Scenario::read(entry.world, plan).expect("a test reads each plan that is kept");
-        std::iter::once((Shown::Plan(path), plan.clone())).chain(variants(path, plan))
-    });
-    let drawn = (1..=seeds).map(|seed| {
-        begins(seed);
-        (Shown::Seed(seed), Scenario::of(entry.world, seed))
-    });
-    let found = kept.chain(drawn).find_map(|(by, scenario)| {
-        let broken = {
-            // Anew for each plan, so that what stands for a clock does not depend on those before.
-            let _planted = Planted::new(entry.bug);
-            broken_by(&scenario)?
+    Search::default().find(entry, seeds, None, begins)
+}
+
+/// A search for several bugs in turn, in which each uses what the earlier ones' runs have shown.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Search {
+    order: SeedOrder,
+    /// The rigs and seeds that are known to pass without a bug.
+    clean: BTreeSet<(&'static str, u64)>,
+}
+
+impl Search {
+    /// Like [`hunt`], but tries the seed `hint` before the others. `progress` counts the seeds.
+    pub fn find(
+        &mut self,
+        entry: &Entry,
+        seeds: u64,
+        hint: Option<u64>,
+        progress: impl Fn(u64),
+    ) -> (Option<Found>, Duration) {
+        panics::watch();
+        let begun = processor::spent();
+        let found = find_by_kept_plan(entry).or_else(|| {
+            (1..).zip(self.order.seeds(entry, seeds, hint)).find_map(|(tried, seed)| {
+                progress(tried);
+                self.try_seed(entry, seed)
+            })
+        });
+        (found, processor::spent().saturating_sub(begun))
+    }
+
+    fn try_seed(&mut self, entry: &Entry, seed: u64) -> Option<Found> {
+        let scenario = Scenario::of(entry.world, seed);
+        let mut run = |bug| {
+            let broken = broken_by(&scenario, bug);
+            if broken.is_none() {
+                self.order.record(entry, seed, product::take_reached());
+            }
+            broken
         };
+        let broken = run(Some(entry.bug))?;
+        let key = (entry.world.name(), seed);
         // What breaks without the bug as well is not its doing.
-        broken_by(&scenario).is_none().then_some(Found { broken, by })
-    });
-    (found, processor::spent().saturating_sub(begun))
+        if !self.clean.contains(&key) && run(None).is_some() {
+            return None;
+        }
+        self.clean.insert(key);
+        Some(Found { broken, by: Shown::Seed(seed) })
+    }
+}
+
+fn find_by_kept_plan(entry: &Entry) -> Option<Found> {
+    let (_, path, plan) = KEPT.iter().find(|(mutant, ..)| entry.bug == Bug::Product(*mutant))?;
+    let plan = Scenario::read(entry.world, plan).expect("a test reads each plan that is kept");
+    let mut plans = std::iter::once((Shown::Plan(path), plan.clone())).chain(variants(path, plan));
+    plans.find_map(|(by, plan)| {
+        let broken = broken_by(&plan, Some(entry.bug))?;
+        broken_by(&plan, None).is_none().then_some(Found { broken, by })
+    })
 }
 
 /// Returns a kept plan with other latencies. Any change of the product shifts the timing of a run, and a race that
@@ -141,7 +182,10 @@ fn variants(path: &'static str, plan: Scenario) -> impl Iterator<Item = (Shown, 
     })
 }
 
-fn broken_by(scenario: &Scenario) -> Option<Broken> {
+fn broken_by(scenario: &Scenario, bug: Option<Bug>) -> Option<Broken> {
+    // Anew for each plan, so that what stands for a clock does not depend on those before.
+    let _planted = bug.map(Planted::new);
+    product::take_reached();
     // Without the audit first, so that the checkers of histories stand on their own feet.
     if let Scenario::Core(plan) = scenario
         && let Ok(run) =

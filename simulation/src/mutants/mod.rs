@@ -8,7 +8,9 @@
 pub mod catalogue;
 #[cfg(feature = "mutants")]
 mod hunt;
+#[cfg(any(test, feature = "mutants"))]
+mod seed_order;
 
 pub use catalogue::{Bug, CATALOGUE, Entry, all};
 #[cfg(feature = "mutants")]
-pub use hunt::{Found, Planted, Shown, hunt, kept};
+pub use hunt::{Found, Planted, Search, Shown, hunt, kept};

@@ -2,6 +2,7 @@
 
 pub(crate) mod coverage;
 pub(crate) mod hash;
+pub(crate) mod hints;
 pub(crate) mod history;
 pub(crate) mod log;
 pub(crate) mod mutants;

@@ -1,5 +1,6 @@
 //! Bugs that are planted in the product, and which of them are found.
 
+use super::hints::Hints;
 use anyhow::bail;
 use std::process::ExitCode;
 
@@ -11,7 +12,7 @@ const CORE_SEEDS: u64 = 10;
 const NONE: &str = "this build has no planted bugs; `make mutants` makes one that has";
 
 #[cfg(not(feature = "mutants"))]
-pub(crate) fn run(_only: &[String], _seeds: u64) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(_only: &[String], _seeds: u64, _hints: &Hints) -> anyhow::Result<ExitCode> {
     bail!(NONE)
 }
 
@@ -46,8 +47,8 @@ fn find(name: &str) -> anyhow::Result<&'static atelier_simulation::mutants::Entr
 }
 
 #[cfg(feature = "mutants")]
-pub(crate) fn run(only: &[String], seeds: u64) -> anyhow::Result<ExitCode> {
-    use atelier_simulation::mutants::{Entry, Shown, all, hunt, kept};
+pub(crate) fn run(only: &[String], seeds: u64, hints: &Hints) -> anyhow::Result<ExitCode> {
+    use atelier_simulation::mutants::{Entry, Search, Shown, all, kept};
     use atelier_simulation::panics;
     use atelier_simulation::scenario::World;
     use std::path::Path;
@@ -55,19 +56,24 @@ pub(crate) fn run(only: &[String], seeds: u64) -> anyhow::Result<ExitCode> {
     let bar = super::bar(seeds);
     let named: Vec<&Entry> = only.iter().map(|name| find(name)).collect::<Result<_, _>>()?;
     let entries = if named.is_empty() { all().collect() } else { named };
-    println!("{:<29} {:<8} {:<21} {:>5} {:>6}  models", "bug", "rig", "found by", "seeds", "cpu s");
+    println!("{:<29} {:<8} {:<21} {:>5} {:>6}  models", "bug", "rig", "found by", "seed", "cpu s");
     let (mut costs, mut escaped) = (Vec::new(), Vec::new());
+    let (mut search, hinted) = (Search::default(), hints.read()?);
     for entry in entries {
         let seeds = if entry.world == World::Core { CORE_SEEDS * seeds } else { seeds };
         panics::be_quiet(true);
         bar.set_length(seeds);
         bar.set_message(entry.name);
-        let (found, spent) = hunt(entry, seeds, |seed| bar.set_position(seed));
+        let hint = hinted.get(entry.name).copied();
+        let (found, spent) = search.find(entry, seeds, hint, |tried| bar.set_position(tried));
         panics::be_quiet(false);
         let by = found.as_ref().map_or("NOT FOUND", |found| found.broken.property.as_str());
         let tried = match found.as_ref().map(|found| found.by) {
             Some(Shown::Plan(_) | Shown::Variant(..)) => "plan".to_owned(),
-            Some(Shown::Seed(seed)) => seed.to_string(),
+            Some(Shown::Seed(seed)) => {
+                hints.record(entry.name, seed)?;
+                seed.to_string()
+            }
             None => seeds.to_string(),
         };
         let (name, spent, rig) = (entry.name, spent.as_secs_f64(), entry.world.name());
