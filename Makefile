@@ -55,6 +55,9 @@ SUITE = cargo test --locked --workspace --test suite
 # The benchmarks start the release programs.
 BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
+# `make -j package images` must not use the previous package. Cargo uses every core anyway.
+.NOTPARALLEL:
+
 # Every target but the web UI's file.
 .PHONY: $(shell sed -nE 's/^([a-z-]+):.*/\1/p' Makefile)
 
@@ -84,7 +87,7 @@ simulate: tools ## Run random fault simulations: make simulate SEEDS=1000, MINUT
 	@[ "$(RIG)" != process ] || cargo build --release --locked -q -p atelier-node
 	@$(SIMULATION) run --rig "$(RIG)" $(if $(MINUTES),--minutes "$(MINUTES)",--seeds "$(SEEDS)")
 
-bench: tools ## Benchmark the cluster against the machine's own limits; writes docs/benchmarks.md.
+bench: tools ## Benchmark the cluster against the machine's own limits; writes target/benchmarks.md.
 	@$(BENCH) cluster
 	@[ -n "$(ONLY)" ] || $(MAKE) --no-print-directory bench-failover
 
@@ -214,7 +217,8 @@ coverage: tools ## Report which faults and code paths the simulation reaches: ma
 	@$(SIMULATION) coverage --rig "$(RIG)" --seeds "$(SEEDS)"
 
 mutants: tools ## Inject known bugs one at a time, and check that each is detected: make mutants ONLY=lost-wakeup
-	@cargo run --profile simulation --locked -p atelier-simulation --features mutants -- mutants $(ONLY:%=--only %)
+	@cargo run --profile simulation --locked -p atelier-simulation --features mutants -- mutants $(ONLY:%=--only %) \
+		--hints simulation/tests/mutant-seeds.json $(if $(UPDATE_GOLDEN),--update-hints)
 
 ##@ Benchmarks
 
@@ -232,7 +236,7 @@ bench-keys: ## Measure the cost of API keys, and the time that a revocation take
 bench-log: ## Measure entries per second of one log, of a plain file and of three Raft nodes.
 bench-models: ## Compare a model's transfer to two nodes with a plain copy; needs 4 x GB of disk: make bench-models GB=5
 bench-pool: setup ## Compare a ComfyUI server's throughput behind a pool and alone: make bench-pool PAIRS=3
-bench-queue: ## Compare the queue with etcd, RabbitMQ and NATS; writes its section of docs/benchmarks.md.
+bench-queue: ## Compare the queue with etcd, RabbitMQ and NATS; writes its section of target/benchmarks.md.
 bench-served: ## Compare llama.cpp's throughput and first token through the cluster and directly: make bench-served STREAMS=8 PAIRS=5
 bench-storage: ## Measure the disk use, memory and restart time of one node's store after many jobs: make bench-storage JOBS=1000000
 bench-doors: bench-http

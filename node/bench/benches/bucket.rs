@@ -20,7 +20,7 @@ use atelier_testing::support::{
 use futures_util::future::join_all;
 use serde_json::Value;
 
-/// The default size. A smaller run leaves `docs/benchmarks.md` as it is.
+/// The default size. A smaller run leaves `target/benchmarks.md` as it is.
 const GIGABYTES: f64 = 5.0;
 /// Pairs of turns; `PAIRS` replaces it.
 const PAIRS: u64 = 15;

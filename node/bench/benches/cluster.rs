@@ -1,4 +1,4 @@
-//! Measures the whole path with real processes and writes `docs/benchmarks.md`, each figure beside the
+//! Measures the whole path with real processes and writes `target/benchmarks.md`, each figure beside the
 //! machine's own limit in the same run. `make bench` calls it; `make bench ONLY=submit` runs one part.
 
 use std::fs;

@@ -1,5 +1,5 @@
 //! Measures each stage on the CPU beside PyTorch, in turns in one run, and writes its section of
-//! `docs/benchmarks.md`. `make bench-engine` calls it.
+//! `target/benchmarks.md`. `make bench-engine` calls it.
 //!
 //! The bundled toy at 128×128 and a generated model of width 384 with 8 layers at 256×256. Without
 //! PyTorch and diffusers (`pip install -r node/diffusion/toy/requirements.txt`) only our own

@@ -18,7 +18,7 @@ use atelier_testing::support::{Cluster, Setup, peak_resident_bytes, resident_byt
 use rustix::fs::{Advice, fadvise};
 use serde_json::Value;
 
-/// The default size. A smaller run leaves `docs/benchmarks.md` as it is.
+/// The default size. A smaller run leaves `target/benchmarks.md` as it is.
 const GIGABYTES: f64 = 5.0;
 const SHARDS: usize = 3;
 const BUFFER_BYTES: usize = 4 << 20;

@@ -1,4 +1,4 @@
-//! The table of one benchmark, kept as a section of its own in `docs/benchmarks.md`, and what stands
+//! The table of one benchmark, kept as a section of its own in `target/benchmarks.md`, and what stands
 //! beside its figures.
 
 use std::fmt::Write as _;
@@ -47,11 +47,12 @@ impl Report {
     }
 }
 
-/// Puts a section with its heading into `docs/benchmarks.md`, in the place of the one of the same name.
+/// Puts a section with its heading into `target/benchmarks.md`, in the place of the one of the same name.
 pub fn keep(section: &str, text: &str) {
-    // The crates below `node` keep their figures in the same file.
     let node = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().find(|at| at.ends_with("node"));
-    let path = node.expect("this crate lies in node").with_file_name("docs").join(PAGE);
+    let target = node.expect("this crate lies in node").with_file_name("target");
+    fs::create_dir_all(&target).expect("create the target directory");
+    let path = target.join(PAGE);
     let whole = fs::read_to_string(&path).unwrap_or_default();
     fs::write(&path, with_section(&whole, section, text)).expect("write the table");
     println!("wrote {}", path.display());

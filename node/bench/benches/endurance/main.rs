@@ -1,7 +1,7 @@
 //! What the queue does over time and under its greatest load, by three peers with an instant engine
 //! on loopback: `make bench-endurance`.
 //!
-//! Each part writes its own section of `docs/benchmarks.md`. `ONLY=half-load,waiting` runs some of them.
+//! Each part writes its own section of `target/benchmarks.md`. `ONLY=half-load,waiting` runs some of them.
 //! `MINUTES`, `JOBS` and `ROUNDS` change how long they take; below what they are by default nothing
 //! is written.
 

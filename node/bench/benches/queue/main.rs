@@ -1,6 +1,6 @@
 //! The queue beside etcd, RabbitMQ and NATS, in one run on one machine: `make bench-queue`.
 //!
-//! Writes its own section of `docs/benchmarks.md`. Every system has three nodes on loopback, and all of
+//! Writes its own section of `target/benchmarks.md`. Every system has three nodes on loopback, and all of
 //! them share the machine's cores with the clients. `ONLY=etcd,atelier` runs some of the systems,
 //! `ROUNDS=1` shortens the run; then nothing is written.
 

@@ -1,4 +1,4 @@
-//! The table of a run, and its section of `docs/benchmarks.md`.
+//! The table of a run, and its section of `target/benchmarks.md`.
 
 use std::fmt::Write as _;
 
@@ -92,7 +92,7 @@ impl Table {
         others.map(ratio).collect::<Vec<_>>().join(", ")
     }
 
-    /// Prints the section, and puts it into `docs/benchmarks.md` after a whole run.
+    /// Prints the section, and puts it into `target/benchmarks.md` after a whole run.
     pub(crate) fn write(&self, whole: bool) {
         let mut section = format!(
             "## {SECTION}\n\n`make bench-queue`: three nodes of each system, 256-byte records, \
