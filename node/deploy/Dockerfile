@@ -7,10 +7,11 @@
 ARG BASE=docker.io/library/debian:trixie-slim
 
 FROM $BASE AS installed
+# Not a bind mount: buildah's cache ignores its contents, and would keep an earlier package.
+COPY atelier_*.deb /package/
 # Volumes and the Kubernetes manifests rely on the id 1000, so the user is created before the
 # package would choose another. Ubuntu's images already have a user with that id.
-RUN --mount=type=bind,target=/package \
-    groupadd --non-unique --gid 1000 atelier \
+RUN groupadd --non-unique --gid 1000 atelier \
     && useradd --non-unique --uid 1000 --gid 1000 --home-dir /var/lib/atelier atelier \
     && apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
