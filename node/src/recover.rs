@@ -117,7 +117,8 @@ fn objection(others: Others, seen: &Recovered) -> Option<String> {
         Others::Removed { node } => Some(format!(
             "node {} was removed from cluster {} (reported by node {node}) and lacks later \
              entries\n\
-             hint: recover node {node} instead, if it has no quorum",
+             hint: recover node {node} instead, if it has no quorum\n\
+             hint: if node {node} has started on an empty disk, stop it and try again",
             seen.node, seen.lineage_before
         )),
         Others::Ahead { node, last_index } => Some(format!(

@@ -60,7 +60,8 @@ pub(crate) async fn run(context: &Context, command: ControlNetCommand) -> Result
         ControlNetCommand::Add { name, file, audit } => {
             let (head, bytes) = upload::head(&file)?;
             check_controlnet(&head, bytes).map_err(|fault| upload::unusable(&file, &fault))?;
-            let (client, progress) = (upload::client(context)?, upload::progress(context));
+            let (client, progress) =
+                (upload::client(context, refused).await?, upload::progress(context));
             let before = client.controlnets().await.map_err(refused)?;
             let added = client.add_controlnet(&name, &file, &audit.author(), progress).await;
             let entries = added.map_err(|error| upload::failure(error, refused))?;

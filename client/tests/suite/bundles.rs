@@ -50,3 +50,16 @@ fn init_neither_replaces_a_context_nor_switches_from_one() {
     assert!(notes.contains("atelier context use second"), "{notes}");
     assert!(read_to_string(&file).unwrap().starts_with(&saved));
 }
+
+#[test]
+fn a_model_that_the_nodes_would_not_load_is_refused() {
+    let home = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(home.path().join("demo/toy")).unwrap();
+    for (model, cause) in
+        [("./toy", "relative"), ("demo/toy", "relative"), ("/toy --no-engine", "no effect")]
+    {
+        let error = init(home.path(), &format!("studio --bundles --model {model}"), 2);
+        assert!(error.contains(cause), "{error}");
+    }
+    init(home.path(), "studio --bundles --model owner/name", 0);
+}

@@ -5,11 +5,13 @@ pub(super) mod layout;
 pub(super) mod secure;
 
 use std::io::Read;
+use std::path::Path;
 
 use super::args::InitArgs;
 use crate::cli::address::Place;
 use crate::cli::connection::context::Context;
 use crate::cli::contexts;
+use crate::cli::demo::plan::is_hub_id;
 use crate::cli::deploy::ca::CA_CERTIFICATE;
 use crate::cli::deploy::new_files::{NewFile, write_all};
 use crate::cli::failure::{Exit, Failure};
@@ -34,8 +36,8 @@ pub(super) fn run(context: &Context, args: &InitArgs) -> Result<Exit, Failure> {
     let layout = Layout::of(args)?;
     let peers: &[String] = &Vec::from_iter(layout.nodes.iter().map(|node| node.address.clone()));
     check_places(peers)?;
+    check_model(args, &layout)?;
     if args.security.bundles {
-        check_model(args)?;
         contexts::check_unused(name)?;
     }
     let token = token()?;
@@ -77,13 +79,31 @@ pub(super) fn run(context: &Context, args: &InitArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// Refuses bundles whose voters could not start.
-fn check_model(args: &InitArgs) -> Result<(), Failure> {
-    if args.no_engine || args.model.is_some() {
-        return Ok(());
-    }
-    Err(Failure::new(Exit::Usage, "the voters' engines need a model")
-        .hint("add --model PATH|ID, or --no-engine if workers will generate the images"))
+/// Refuses a model that no node would use, and bundles whose voters could not start.
+fn check_model(args: &InitArgs, layout: &Layout) -> Result<(), Failure> {
+    // A relative path may look like a hub id.
+    let is_relative = |path: &Path| path.is_relative() && (path.exists() || !is_hub_id(path));
+    let (what, hint) = match &args.model {
+        Some(_) if !has_engines(args, layout) => (
+            "--model has no effect with --no-engine",
+            "leave it out, and run `atelier model add` once the cluster is up",
+        ),
+        Some(model) if args.security.bundles && is_relative(Path::new(model)) => (
+            "--model is a relative path, which the nodes would not find",
+            "give its absolute path on the nodes, or a Hugging Face id as hf://OWNER/NAME",
+        ),
+        None if args.security.bundles && !args.no_engine => (
+            "the voters' engines need a model",
+            "add --model PATH|ID, or --no-engine if workers will generate the images",
+        ),
+        _ => return Ok(()),
+    };
+    Err(Failure::new(Exit::Usage, what).hint(hint))
+}
+
+/// `--no-engine` applies only to the voters.
+fn has_engines(args: &InitArgs, layout: &Layout) -> bool {
+    !args.no_engine || layout.voters().count() < layout.nodes.len()
 }
 
 /// Writes the configurations, then the files that it takes from `credentials`. Returns all paths.
@@ -111,7 +131,7 @@ fn write(
 /// Prints which file belongs on which machine, and what to do next.
 fn describe(layout: &Layout, args: &InitArgs) {
     let start = "atelierd start --config peer-N.toml";
-    let has_engines = !args.no_engine || layout.voters().count() < layout.nodes.len();
+    let has_engines = has_engines(args, layout);
     let next = match has_engines {
         true if args.model.is_some() => format!("on each machine, any learners last: {start}"),
         true => format!(

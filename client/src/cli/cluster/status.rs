@@ -1,5 +1,7 @@
 //! `atelier status`: one row for each node.
 
+use std::collections::BTreeSet;
+
 use atelier_client::{Error, NodeId, Status, Survey};
 
 use super::status_table;
@@ -76,11 +78,24 @@ pub(crate) fn view(survey: &Survey) -> StatusView {
         warnings: zone_warning(&survey.members)
             .into_iter()
             .chain(unformed(survey).map(|it| atelier_health::Message::join(&it.found())))
+            .chain(split_warning(survey.statuses().map(|status| status.cluster.as_str())))
             .collect(),
         rollout: None,
         regions: None,
         pools: Vec::new(),
     }
+}
+
+/// Warns if the nodes name different clusters, as when a lost voter returns after a recovery.
+fn split_warning<'a>(clusters: impl Iterator<Item = &'a str>) -> Option<String> {
+    let clusters = BTreeSet::from_iter(clusters.filter(|name| !name.is_empty()));
+    (clusters.len() > 1).then(|| {
+        format!(
+            "the endpoints belong to different clusters ({}), and a request may reach any of them; \
+             stop the nodes of all but one",
+            Vec::from_iter(clusters).join(", ")
+        )
+    })
 }
 
 /// Says to a script whether there is a leader and every permanent node responded.
@@ -228,4 +243,16 @@ fn row(peer: &PeerView) -> Vec<String> {
     row.insert(5, dash(peer.applied_index));
     row.insert(5, dash(peer.term));
     row
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_of_two_lineages_cause_a_warning() {
+        assert_eq!(split_warning(["studio", "", "studio"].into_iter()), None);
+        let warning = split_warning(["studio@2", "studio"].into_iter());
+        assert!(warning.is_some_and(|text| text.contains("(studio, studio@2)")));
+    }
 }

@@ -126,8 +126,9 @@ pub(crate) fn check_unused(name: &str) -> Result<(), Failure> {
     if !load(&required_file()?)?.contexts.contains_key(name) {
         return Ok(());
     }
-    Err(Failure::new(Exit::Conflict, format!("the context {name} already exists"))
-        .hint(format!("choose another name, or run `atelier context remove {name}`")))
+    Err(Failure::new(Exit::Conflict, format!("the context {name} already exists")).hint(format!(
+        "choose another name, or delete it and its key with `atelier context remove {name}`"
+    )))
 }
 
 /// Saves a new cluster's context, after [`check_unused`]. It becomes current only if no other is.

@@ -10,7 +10,7 @@ pub(crate) mod args;
 mod engines;
 mod layout;
 mod nodes;
-mod plan;
+pub(crate) mod plan;
 mod process;
 mod report;
 mod toy;

@@ -110,7 +110,7 @@ fn absolute(path: &Path) -> String {
 }
 
 /// Whether it has the form `[hf://]owner/name[/file][@revision]`, where the file holds weights.
-fn is_hub_id(model: &Path) -> bool {
+pub(crate) fn is_hub_id(model: &Path) -> bool {
     let text = model.to_string_lossy();
     let id = text.split_once('@').map_or(&*text, |(id, _)| id);
     let names: Vec<&str> = id.split('/').collect();

@@ -22,11 +22,24 @@ pub(crate) enum DeployCommand {
     /// Issue a certificate for a node or a proxy, from the CA of `cluster init --secure`
     Certificate(CertificateArgs),
     /// Install a node's bundle or a worker token from standard input, and start its systemd service
-    Install {
-        /// Only write the files to /etc/atelier, without calling systemd
-        #[arg(long)]
-        no_start: bool,
-    },
+    Install(InstallArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct InstallArgs {
+    /// Only write the files, without calling systemd
+    #[arg(long)]
+    pub(crate) no_start: bool,
+    /// Join a running cluster under a new id, through the node at this gRPC URL, as after a lost disk
+    #[arg(long, value_name = "URL", value_parser = member_url)]
+    pub(crate) join: Option<String>,
+    /// With --join: become a voter after catching up
+    #[arg(long, requires = "join")]
+    pub(crate) promote: bool,
+}
+
+fn member_url(text: &str) -> Result<String, String> {
+    crate::cli::address::address(&text.replacen("https://", "http://", 1))
 }
 
 #[derive(Debug, Subcommand)]

@@ -9,6 +9,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use atelier_proto::worker_token::{TokenError, WorkerToken};
 
+use super::args::InstallArgs;
 use super::bundle::{Bundle, CONFIG_DIRECTORY, DATA_DIRECTORY};
 use super::ca::CA_CERTIFICATE;
 use crate::cli::failure::{Exit, Failure};
@@ -27,21 +28,19 @@ struct Service {
     unit: &'static str,
     /// Names and contents. The file that the unit names is last, so it never lacks the others.
     files: Vec<(&'static str, String)>,
+    /// What a node does on an empty disk. `None` for a worker.
+    first_start: Option<String>,
+    /// Whether the node needs a new id, and so cannot use even its own earlier data.
+    rejoins: bool,
 }
 
-pub(super) async fn run(start: bool) -> Result<Exit, Failure> {
-    if io::stdin().is_terminal() {
-        note("paste a bundle or a worker token, then press Ctrl-D");
-    }
-    // In another thread, so that Ctrl-C is handled meanwhile.
-    let read = tokio::task::spawn_blocking(|| Service::read(io::stdin())).await;
-    let service = read.context("cannot read standard input")?.map_err(|why| {
-        Failure::new(Exit::Usage, "standard input is not a bundle or a worker token")
-            .why([why])
-            .hint(
-                "`atelier cluster init --secure --bundles` and `atelier worker token` create them",
-            )
-    })?;
+enum Input {
+    Node(Bundle),
+    Worker(WorkerToken),
+}
+
+pub(super) async fn run(args: &InstallArgs) -> Result<Exit, Failure> {
+    let (service, start) = (Service::new(Input::from_stdin().await?, args)?, !args.no_start);
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::new(Exit::Failed, "only root can install a service").hint("use sudo"));
     }
@@ -60,6 +59,13 @@ pub(super) async fn run(start: bool) -> Result<Exit, Failure> {
     if missing.is_empty() {
         note("the files are already installed");
     }
+    if let Some(first_start) = &service.first_start
+        && !has_data(Path::new(DATA_DIRECTORY))?
+    {
+        // A restore needs it before systemd would create it.
+        execute("install", &["-d", "-m700", "-o", NODE_USER, "-g", NODE_USER, DATA_DIRECTORY])?;
+        note(first_start);
+    }
     if start {
         execute("systemctl", &["enable", unit])?;
         // A node is not ready until the other machines are installed, so this must not wait.
@@ -70,29 +76,61 @@ pub(super) async fn run(start: bool) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-impl Service {
-    fn read(input: impl Read) -> Result<Service, String> {
+impl Input {
+    async fn from_stdin() -> Result<Input, Failure> {
+        if io::stdin().is_terminal() {
+            note("paste a bundle or a worker token, then press Ctrl-D");
+        }
+        // In another thread, so that Ctrl-C is handled meanwhile.
+        let read = tokio::task::spawn_blocking(|| Input::read(io::stdin())).await;
+        read.context("cannot read standard input")?.map_err(|why| {
+            let hint =
+                "`atelier cluster init --secure --bundles` and `atelier worker token` create them";
+            Failure::new(Exit::Usage, "standard input is not a bundle or a worker token")
+                .why([why])
+                .hint(hint)
+        })
+    }
+
+    fn read(input: impl Read) -> Result<Input, String> {
         let text = io::read_to_string(input.take(INPUT_BYTES_MAX as u64 + 1))
             .map_err(|error| error.to_string())?;
         if !(1..=INPUT_BYTES_MAX).contains(&text.len()) {
             return Err(format!("it is empty, or longer than {INPUT_BYTES_MAX} bytes"));
         }
-        match text.parse::<WorkerToken>() {
-            Ok(token) => {
-                let files = vec![("worker.token", format!("{}\n", token.encode()))];
-                Ok(Service { unit: "atelier-worker", files })
-            }
-            Err(TokenError::Prefix) => {
-                let Bundle { config, certificate, key, ca } = Bundle::decode(&text)?;
-                let files = vec![
-                    (CA_CERTIFICATE, ca),
-                    ("peer.pem", certificate),
-                    ("peer.key", key),
-                    ("peer.toml", config),
-                ];
-                Ok(Service { unit: NODE_UNIT, files })
-            }
+        match text.parse() {
+            Ok(token) => Ok(Input::Worker(token)),
+            Err(TokenError::Prefix) => Ok(Input::Node(Bundle::decode(&text)?)),
             Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
+impl Service {
+    fn new(input: Input, args: &InstallArgs) -> Result<Service, Failure> {
+        let rejoins = args.join.is_some();
+        match input {
+            Input::Worker(_) if rejoins => {
+                Err(Failure::new(Exit::Usage, "--join needs a bundle, but got a worker token")
+                    .hint("leave it out; the token names its nodes"))
+            }
+            Input::Worker(token) => {
+                let files = vec![("worker.token", format!("{}\n", token.encode()))];
+                Ok(Service { unit: "atelier-worker", files, first_start: None, rejoins })
+            }
+            Input::Node(mut bundle) => {
+                if let Some(through) = &args.join {
+                    bundle.join(through, args.promote);
+                }
+                let first_start = Some(bundle.first_start());
+                let files = vec![
+                    (CA_CERTIFICATE, bundle.ca),
+                    ("peer.pem", bundle.certificate),
+                    ("peer.key", bundle.key),
+                    ("peer.toml", bundle.config),
+                ];
+                Ok(Service { unit: NODE_UNIT, files, first_start, rejoins })
+            }
         }
     }
 
@@ -117,7 +155,12 @@ impl Service {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(unreadable(&path, error)),
             }
-            if *name == "peer.toml" && has_data(data).map_err(|error| unreadable(data, error))? {
+            // Purging the package deletes only `peer.toml`. The key shows whose data is left.
+            let owns_data = missing.is_empty() && !self.rejoins;
+            if *name == "peer.toml"
+                && !owns_data
+                && has_data(data).map_err(|error| unreadable(data, error))?
+            {
                 return Err(conflict(data, "holds the data of an earlier node"));
             }
             missing.push((*name, text.as_str()));
@@ -193,16 +236,46 @@ mod tests {
     fn bundle() -> String {
         let (ca, [root, _]) = Ca::generate().unwrap();
         let [certificate, key] = ca.issue("peer-1", &[]).unwrap().map(|file| file.text);
-        let config = format!("data = {DATA_DIRECTORY:?}\ncluster_token = 'hidden'\n");
+        let config = format!("node = 1\ndata = {DATA_DIRECTORY:?}\ncluster_token = 'hidden'\n");
         Bundle { config, certificate, key, ca: root.text }.encode()
+    }
+
+    fn service(bundle: &str, join: Option<&str>) -> Service {
+        let args = InstallArgs { no_start: true, join: join.map(str::to_owned), promote: false };
+        Service::new(Input::read(bundle.as_bytes()).unwrap(), &args).unwrap()
+    }
+
+    #[test]
+    fn a_bundle_saved_on_windows_gives_the_same_files() {
+        let clean = bundle();
+        let saved = format!("\u{feff}{}", clean.replace('\n', "\r\n"));
+        assert_eq!(service(&saved, None).files, service(&clean, None).files);
+    }
+
+    #[test]
+    fn a_node_keeps_its_data_after_a_purge_unless_it_needs_a_new_id() {
+        let [config, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (config, data, bundle) = (config.path(), data.path(), bundle());
+        let (node, joining) = (service(&bundle, None), service(&bundle, Some("http://a:1")));
+        for (name, text) in &node.files[..3] {
+            write(config, name, text, None).unwrap();
+        }
+        let text = joining.missing(config, data).unwrap()[0].1;
+        assert!(text.contains("join_through") && !text.contains("node"), "{text}");
+
+        std::fs::create_dir(data.join("log")).unwrap();
+        assert_eq!(node.missing(config, data).unwrap().len(), 1);
+        assert!(joining.missing(config, data).unwrap_err().what.contains("earlier node"));
     }
 
     #[test]
     fn damaged_input_is_refused_without_quoting_it() {
         let whole = bundle();
+        let key = Bundle::decode(&bundle()).unwrap().key;
         for text in [
             "",
             "atw_hidden",
+            &Bundle { key, ..Bundle::decode(&whole).unwrap() }.encode(),
             &whole[..whole.len() - 10],
             &format!("{whole}other = 'hidden'"),
             &whole.replace("'hidden'", "hidden"),
@@ -210,16 +283,16 @@ mod tests {
             &whole.replace("CERTIFICATE", "KEY"),
             &whole.replace(DATA_DIRECTORY, "/srv"),
         ] {
-            assert!(!Service::read(text.as_bytes()).err().unwrap().contains("hidden"));
+            assert!(!Input::read(text.as_bytes()).err().unwrap().contains("hidden"));
         }
-        assert!(Service::read(whole.as_bytes().chain(io::repeat(b'\n'))).is_err());
+        assert!(Input::read(whole.as_bytes().chain(io::repeat(b'\n'))).is_err());
     }
 
     #[test]
     fn only_the_unused_packaged_configuration_is_replaced() {
         let [config, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let (config, data) = (config.path(), data.path());
-        let [node, other] = [(); 2].map(|()| Service::read(bundle().as_bytes()).unwrap());
+        let [node, other] = [(); 2].map(|()| service(&bundle(), None));
         let refusal = |service: &Service| service.missing(config, data).unwrap_err().what;
         let packaged = include_str!("../../../../node/deploy/peer.toml");
 

@@ -22,7 +22,7 @@ pub(crate) async fn run(context: &Context, command: DeployCommand) -> Result<Exi
     match command {
         DeployCommand::Balancer(command) => balancer(context, command).await,
         DeployCommand::Certificate(args) => certificate(context, &args),
-        DeployCommand::Install { no_start } => install::run(!no_start).await,
+        DeployCommand::Install(args) => install::run(&args).await,
     }
 }
 

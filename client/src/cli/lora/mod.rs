@@ -26,7 +26,7 @@ pub(crate) async fn run(context: &Context, command: LoraCommand) -> Result<Exit,
         LoraCommand::Add { name, file, audit } => {
             let (weights, config) = files(&file)?;
             check(&weights, config.as_deref())?;
-            let (client, author) = (upload::client(context)?, audit.author());
+            let (client, author) = (upload::client(context, refused).await?, audit.author());
             let progress = upload::progress(context);
             let added =
                 client.add_lora(&name, &weights, config.as_deref(), &author, progress).await;

@@ -33,9 +33,8 @@ struct ListedFile {
 }
 
 pub(super) async fn run(context: &Context, args: AddArgs) -> Result<Exit, Failure> {
-    let client = upload::client(context)?;
     // Listing the files may download gigabytes, so an unusable cluster is reported first.
-    client.models().await.map_err(refused)?;
+    let client = upload::client(context, refused).await?;
     let Listing { family, files } = list_files(&args).await?;
     let files: Vec<_> = files.into_iter().map(|file| (file.path, file.source)).collect();
     let (name, author) = (&args.name, args.audit.author());

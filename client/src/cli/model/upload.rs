@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use atelier_adapters::{Fault, HEAD_BYTES_MAX};
 use atelier_client::{Client, Error, Options, UploadError, UploadProgress, UploadStage};
@@ -17,6 +17,9 @@ use crate::cli::output::text::size;
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Without a terminal, the most lines of progress for one stage.
 const LINES_MAX: u64 = 10;
+/// The feature level of a new cluster, until its leader has heard from every voter.
+const FORMING_LEVEL: u32 = 1;
+const FORMING_POLL: Duration = Duration::from_millis(250);
 const RESUME: &str = "run the command again; it resumes the upload";
 
 /// Returns the start of a file, which has its header, and the file's length.
@@ -40,14 +43,28 @@ pub(crate) fn unusable(path: &Path, fault: &Fault) -> Failure {
     Failure::new(Exit::Usage, format!("{}: {fault}", path.display()))
 }
 
-pub(crate) fn client(context: &Context) -> Result<Client, Failure> {
+/// Returns a client, once the cluster can take an upload. `refused` explains a failed request.
+pub(crate) async fn client(
+    context: &Context,
+    refused: fn(Error) -> Failure,
+) -> Result<Client, Failure> {
     context.say_on_interrupt(RESUME.to_owned());
-    context.client_with(Options {
-        deadline: context.connection.timeout.unwrap_or(PATIENCE_CHANGE),
+    let deadline = context.connection.timeout.unwrap_or(PATIENCE_CHANGE);
+    let client = context.client_with(Options {
+        deadline,
         keep_alive_timeout: KEEP_ALIVE_TIMEOUT,
         leader_confirmed: true,
         ..Options::default()
-    })
+    })?;
+    let start = Instant::now();
+    while client.models().await.map_err(refused)?.features == FORMING_LEVEL {
+        if start.elapsed() >= deadline {
+            return Err(Failure::new(Exit::Conflict, "the cluster has not formed yet")
+                .hint("start every voter; `atelier status` shows which ones respond"));
+        }
+        tokio::time::sleep(FORMING_POLL).await;
+    }
+    Ok(client)
 }
 
 /// Returns a callback that shows an upload's progress until it is dropped.

@@ -97,7 +97,9 @@ pub enum OriginError {
     #[error(
         "node {own} was removed from cluster `{cluster}` (reported by node {node}), and node \
          ids are never reused; keep the data directory for inspection, and rejoin with an empty \
-         one: `atelierd start --join URL --token TOKEN`"
+         one: `atelierd start --join URL --token TOKEN`. If nobody removed it, node {node} has \
+         founded a new cluster on an empty disk, and this directory may be the only copy of the \
+         old one: stop node {node}, and run `atelier cluster recover` here"
     )]
     Removed {
         /// This node.
