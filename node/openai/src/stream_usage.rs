@@ -79,6 +79,11 @@ impl UsageFilter {
         UsageFilter { wanted, withheld: None }
     }
 
+    /// Whether the server's last chunk, which has only counts, is removed.
+    pub(crate) fn drops_last_chunk(&self) -> bool {
+        self.wanted == Some(UsageLevel::Off)
+    }
+
     /// Rewrites a chunk, and returns whether anything is left to send.
     pub(crate) fn apply(&mut self, fields: &mut Object, choices: &[Value]) -> bool {
         let has_usage = fields.raw("usage").is_some();
@@ -86,7 +91,7 @@ impl UsageFilter {
             Some(UsageLevel::Off) => {
                 fields.remove("usage");
                 if has_usage && choices.is_empty() {
-                    return keep_timings(fields);
+                    return false;
                 }
             }
             Some(UsageLevel::Final) if has_usage && choices.is_empty() => self.withheld = None,
@@ -110,14 +115,4 @@ impl UsageFilter {
         fields.set("choices", json!([]));
         Some(fields)
     }
-}
-
-/// Gives a chunk with `timings` an empty choice, because such a client may index `choices[0]`.
-fn keep_timings(fields: &mut Object) -> bool {
-    let choice = match fields.option("object") == "text_completion" {
-        true => json!({ "index": 0, "text": "", "finish_reason": null }),
-        false => json!({ "index": 0, "delta": {}, "finish_reason": null }),
-    };
-    fields.set("choices", [choice]);
-    fields.raw("timings").is_some()
 }

@@ -70,6 +70,9 @@ struct Attempt {
     /// Whether that covers the whole response.
     is_count_final: bool,
     usage_filter: UsageFilter,
+    /// The chunk that only finishes the response. It waits for llama.cpp's `timings`, which it would
+    /// have held without the request for counts: clients read both from the last chunk.
+    ending: Option<Object>,
 }
 
 /// What can follow an attempt that failed.
@@ -235,7 +238,11 @@ impl Transcript {
 
     /// Returns the bytes that it keeps in memory.
     pub fn held_bytes(&self) -> usize {
-        self.text.len() + self.attempt.whitespace.len() + self.attempt.parser.pending_bytes()
+        let ending = self.attempt.ending.as_ref().map_or(0, |fields| fields.to_bytes().len());
+        self.text.len()
+            + ending
+            + self.attempt.whitespace.len()
+            + self.attempt.parser.pending_bytes()
     }
 
     /// Whether the current attempt has added to the text that the next one would continue.
@@ -264,6 +271,7 @@ impl Transcript {
 
     /// Sends the held whitespace and the `finish_reason`, if there is either.
     fn flush(&mut self, finish_reason: Value, out: &mut String) {
+        self.send_ending(None, out);
         let content = std::mem::take(&mut self.attempt.whitespace);
         if !finish_reason.is_null() || !content.is_empty() {
             let delta = json!({ "content": content });
@@ -276,6 +284,14 @@ impl Transcript {
         }
     }
 
+    fn send_ending(&mut self, next: Option<&Chunk>, out: &mut String) {
+        let Some(mut ending) = self.attempt.ending.take() else { return };
+        if let Some(next) = next.filter(|next| next.fields.raw("timings").is_some()) {
+            ending.set("timings", next.fields.option("timings"));
+        }
+        self.send(ending, out);
+    }
+
     fn pass_through(&mut self, event: &Event, out: &mut String) {
         self.flush(Value::Null, out);
         (self.is_continuable, self.has_output) = (false, true);
@@ -286,7 +302,11 @@ impl Transcript {
         if self.looks_like_echo(&chunk) {
             return Err(Defect::Echoed);
         }
+        self.send_ending(Some(&chunk), out);
         self.progress.record(&chunk);
+        let is_ending = self.is_finished()
+            && chunk.choices.iter().any(finishes)
+            && !chunk.choices.iter().any(has_text);
         self.count_tokens(&chunk);
         if self.is_continuable && !is_plain_text(&chunk) {
             self.flush(Value::Null, out);
@@ -301,17 +321,19 @@ impl Transcript {
             correct_usage(&mut usage, self.attempt.inherited_tokens);
             fields.set("usage", usage);
         }
-        if self.attempt.usage_filter.apply(&mut fields, &choices) {
+        let is_left = self.attempt.usage_filter.apply(&mut fields, &choices);
+        if is_ending && self.attempt.usage_filter.drops_last_chunk() {
+            self.attempt.ending = Some(fields);
+        } else if is_left {
             self.send(fields, out);
         }
         Ok(())
     }
 
     fn count_tokens(&mut self, chunk: &Chunk) {
-        let has_text = |it: &&Value| !is_empty(&it["delta"]["content"]) || has_other_output(it);
         let attempt = &mut self.attempt;
         attempt.output_tokens +=
-            chunk.choices.iter().filter(has_text).map(estimate_chunk).sum::<u64>();
+            chunk.choices.iter().filter(|it| has_text(it)).map(estimate_chunk).sum::<u64>();
         let Some(count) = Count::of(&chunk.fields) else { return };
         // Beside one of several choices, vLLM and SGLang count only that choice.
         let covers_all = chunk.choices.is_empty() || self.choices == 1;
@@ -386,6 +408,10 @@ fn is_plain_text(chunk: &Chunk) -> bool {
     chunk.fields.names().all(|name| CHUNK_FIELDS.contains(&name))
         && chunk.choices.len() <= 1
         && chunk.choices.iter().all(is_plain)
+}
+
+fn has_text(choice: &Value) -> bool {
+    !is_empty(&choice["delta"]["content"]) || has_other_output(choice)
 }
 
 /// Whether a choice has more than a role, a chat's text and an ending.

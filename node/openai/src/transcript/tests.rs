@@ -295,17 +295,31 @@ fn a_client_gets_only_the_counts_that_it_asked_for() {
 }
 
 #[test]
-fn timings_outlive_a_removed_count_in_a_chunk_with_a_choice() {
+fn without_counts_the_last_chunk_has_the_finish_reason_and_the_timings() {
     let mut session = metered(json!({}));
     let last =
         json!({ "choices": [], "usage": { "prompt_tokens": 9 }, "timings": { "prompt_n": 9 } });
     session.push(&format!("{}data: {last}\n\n", stop("a"))).expect("chunks");
     let last = session.chunks().pop().expect("a chunk");
     assert_eq!(
-        (&last["timings"]["prompt_n"], &last["choices"][0]["delta"]),
-        (&json!(9), &json!({}))
+        (&last["timings"]["prompt_n"], &last["choices"][0]["finish_reason"]),
+        (&json!(9), &json!("stop"))
     );
     assert!(!session.out.contains("usage"));
+}
+
+#[test]
+fn the_finish_reason_arrives_once_if_the_counts_never_do() {
+    for rest in [DONE, ""] {
+        let mut session = metered(json!({}));
+        session.push(&(tokens("a", &["x "]) + &stop("a") + rest)).expect("chunks");
+        if rest.is_empty() {
+            assert_eq!(session.next(), Next::Finish);
+            session.transcript.finish(&mut session.out);
+        }
+        assert_eq!((session.text().as_str(), session.out.matches("stop").count()), ("x ", 1));
+        assert!(session.out.ends_with(DONE));
+    }
 }
 
 #[test]
