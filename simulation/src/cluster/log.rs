@@ -16,7 +16,7 @@ use crate::checkers::workers::Workers;
 use crate::history::{Asked, Fact, Record};
 use crate::names::Names;
 use atelier_state::features::WORKER_CLIENTS;
-use atelier_state::{Command, JobId, LogIndex, Reply, State, audit};
+use atelier_state::{Command, JobId, LogIndex, NodeId, Reply, State, audit};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,6 +74,8 @@ struct Replay {
     panel: Panel,
     records: usize,
     waiting: Waiting,
+    /// The nodes that have offered a slot in advance, and have had no lease since.
+    offering: BTreeSet<NodeId>,
     served: Served,
     results: Results,
     workers: Workers,
@@ -96,6 +98,7 @@ impl Replay {
             panel: Panel::without(&LEFT_OUT),
             records: 0,
             waiting: Waiting::default(),
+            offering: BTreeSet::new(),
             served: Served::default(),
             results: Results::default(),
             workers: Workers::default(),
@@ -116,6 +119,10 @@ impl Replay {
                 (Command::Assign(assign), Reply::Assigned { .. }) => {
                     *self.leases.entry((assign.job, assign.node.0)).or_default() += 1;
                     given.push(assign.job);
+                    self.offering.remove(&assign.node);
+                }
+                (Command::OfferSlot(job, _), Reply::Done) => {
+                    self.offering.extend(self.state.job(*job).and_then(|job| job.last_node));
                 }
                 _ => {}
             }
@@ -145,6 +152,10 @@ impl Replay {
         passed.retain(|id| {
             self.state.job(*id).is_none_or(|job| !awaits_another_node(job, &entry.commands))
         });
+        // A job that was leased before waits until an offered slot is free, while later ones take others.
+        if self.offering.iter().any(|node| self.state.node(*node).is_some()) {
+            passed.retain(|id| self.state.job(*id).is_none_or(|job| job.leases == 0));
+        }
         // Tenants and queues take turns, and a job that names a version waits for a node that has it.
         let is_plain = |job: &JobId| {
             self.state.job(*job).map(|job| &job.submit).is_some_and(|submit| {
@@ -233,7 +244,10 @@ impl Waiting {
 mod tests {
     use super::*;
     use crate::cluster::clients::job_id;
-    use atelier_state::{Assign, Cancel, NodeId, RegisterNode, Submit};
+    use atelier_state::features::SLOT_OFFERS;
+    use atelier_state::{
+        Assign, Cancel, FencingToken, RaiseFeatures, RegisterNode, Revoke, RevokeReason, Submit,
+    };
 
     fn id(job: u64) -> JobId {
         job_id(job).to_string().parse().expect("a client's id is a job id")
@@ -307,6 +321,32 @@ mod tests {
         assert_eq!(rounds([1, 2, 3, 4]), Ok(()));
         let (property, _) = rounds([1, 2, 4, 3]).expect_err("job 4 was served before job 3");
         assert_eq!(property, "overtaking");
+    }
+
+    #[test]
+    fn an_interrupted_job_may_be_passed_only_while_a_slot_is_held_for_it() {
+        let Command::RegisterNode(first) = worker() else { unreachable!() };
+        let (node, address) = (NodeId(2), "http://peer-2:7861".to_owned());
+        let second = Command::RegisterNode(RegisterNode { node, address, ..first });
+        let raise = Command::RaiseFeatures(RaiseFeatures { level: SLOT_OFFERS });
+        let on_second = |job| Command::Assign(Assign { job: id(job), node, incarnation: 1 });
+        let revoke = Revoke { job: id(3), token: FencingToken(3), reason: RevokeReason::Silent };
+        let offer = |job, token| Command::OfferSlot(id(job), FencingToken(token));
+        let with_offers = |offers: &[Command]| {
+            let log: [&[Command]; 8] = [
+                &[raise.clone(), worker(), second.clone()],
+                &[submit(1), submit(2), submit(3), submit(4)],
+                &[assign(3)],
+                &[Command::Revoke(revoke.clone())],
+                &[assign(1)],
+                &[on_second(2)],
+                offers,
+                &[assign(4)],
+            ];
+            judged(&log, &[]).map_err(|(property, _)| property)
+        };
+        assert_eq!(with_offers(&[offer(1, 5), offer(2, 6)]), Ok(()));
+        assert_eq!(with_offers(&[offer(1, 5)]), Err("overtaking"));
     }
 
     #[test]

@@ -169,7 +169,9 @@ impl<'a> User<'a> {
                 wire::SubmitRequest { job_id, tenant, idempotency_key, keep, ..Default::default() };
             let (pool, workflow) = (POOL.to_owned(), graph.to_string().into());
             let request = wire::SubmitWorkflowRequest { job: Some(job), pool, workflow };
-            client(attempt + 1).submit_workflow(request).await
+            // Every second round uses one node, since the others may have been removed.
+            let is_split = (attempt / self.context.plan.shape.endpoints()).is_multiple_of(2);
+            client(attempt + u64::from(is_split)).submit_workflow(request).await
         };
         let reply = timeout(REQUEST_MAX, submit).await;
         Ok(reply.unwrap_or_else(|_| Err(Status::deadline_exceeded("")))?.into_inner().log_index)
