@@ -39,8 +39,8 @@ mod tests {
 
     #[test]
     fn every_seed_is_tried_once_and_the_likely_ones_first() {
-        let entry = all().find(|entry| entry.name == "chat-restarts").unwrap();
-        let of_core_rig = all().find(|entry| entry.name == "leased-twice").unwrap();
+        let entry = all().find(|entry| entry.name == "chat-restarts").expect("a bug");
+        let of_core_rig = all().find(|entry| entry.name == "leased-twice").expect("a bug");
         let mut order = SeedOrder::default();
         order.record(entry, 1, vec![FeatureBug::StarLimitIgnored as u8]);
         order.record(entry, 2, vec![FeatureBug::ChatRestarts as u8]);
