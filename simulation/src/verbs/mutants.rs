@@ -49,8 +49,7 @@ fn find(name: &str) -> anyhow::Result<&'static atelier_simulation::mutants::Entr
 #[cfg(feature = "mutants")]
 pub(crate) fn run(only: &[String], seeds: u64, hints: &Hints) -> anyhow::Result<ExitCode> {
     use atelier_simulation::mutants::{Entry, Search, Shown, all, kept};
-    use atelier_simulation::panics;
-    use atelier_simulation::scenario::World;
+    use atelier_simulation::{panics, scenario::World};
     use std::path::Path;
 
     let bar = super::bar(seeds);
