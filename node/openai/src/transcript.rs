@@ -304,8 +304,8 @@ impl Transcript {
         }
         self.send_ending(Some(&chunk), out);
         self.progress.record(&chunk);
-        let is_ending = self.is_finished()
-            && chunk.choices.iter().any(finishes)
+        let is_ending = chunk.choices.iter().any(finishes)
+            && self.is_finished()
             && !chunk.choices.iter().any(has_text);
         self.count_tokens(&chunk);
         if self.is_continuable && !is_plain_text(&chunk) {

@@ -183,7 +183,7 @@ fn variants(path: &'static str, plan: Scenario) -> impl Iterator<Item = (Shown, 
 }
 
 fn broken_by(scenario: &Scenario, bug: Option<Bug>) -> Option<Broken> {
-    // Anew for each plan, so that what stands for a clock does not depend on those before.
+    // Planting resets the fake clock, so that a run does not depend on earlier ones.
     let _planted = bug.map(Planted::new);
     product::take_reached();
     // Without the audit first, so that the checkers of histories stand on their own feet.
