@@ -85,9 +85,9 @@ def test_quantised_kernels_add_little_error(
     transformer = probe.build(qwen.config.hidden_size)
     transformer.save_pretrained(model / "transformer")
 
-    noise, in_f32 = step(programs, model, "f32")
+    noise, in_f32, _ = step(programs, model, "f32")
     # In this precision the engine keeps quantised matrices as they are stored.
-    _, packed = step(programs, model, "bf16")
+    _, packed, engine_class = step(programs, model, "bf16")
 
     expected = probe.velocity(transformer, noise, embeddings(quantised, tokens))
     unrounded = probe.velocity(transformer, noise, embeddings(qwen, tokens))
@@ -97,7 +97,9 @@ def test_quantised_kernels_add_little_error(
     kernel_error_max, weight_error_max = ERRORS_MAX[matrix_format]
     assert f32_error < F32_ERROR_MAX
     assert kernel_error < kernel_error_max
-    assert kernel_error > F32_ERROR_MAX, "the quantised kernels did not run"
+    # AVX-512 without VNNI multiplies Q8_0 in F32, which is as fast there.
+    uses_f32 = matrix_format == Format.Q8_0 and "-avx512-q4+q5+q6+f32/" in engine_class
+    assert (kernel_error < F32_ERROR_MAX) == uses_f32, "other kernels ran than expected"
     assert weight_error < weight_error_max, "the quantiser is wrong"
     assert weight_error > weight_error_max / 4, "the probe hides errors of the embeddings"
 
@@ -112,7 +114,7 @@ def test_int8_has_less_error_than_fp8_weights(
     transformer.save_pretrained(model / "transformer")
     text_encoder.round_to_fp8(in_fp8)
 
-    noise, in_int8 = step(programs, model, "int8")
+    noise, in_int8, _ = step(programs, model, "int8")
 
     exact = probe.velocity(transformer, noise, embeddings(qwen, tokens))
     fp8_error = relative_error(
@@ -136,13 +138,13 @@ def embeddings(model: PreTrainedModel, tokens: torch.Tensor) -> torch.Tensor:
     return model(tokens, output_hidden_states=True).hidden_states[-2][0]
 
 
-def step(programs: Path, model: Path, precision: str) -> tuple[torch.Tensor, torch.Tensor]:
-    """Returns the engine's noise and its velocity."""
+def step(programs: Path, model: Path, precision: str) -> tuple[torch.Tensor, torch.Tensor, str]:
+    """Returns the engine's noise, its velocity and its determinism class."""
     command = [programs / "examples/stages", model, precision, PROMPT, str(EDGE), "--runs=1"]
     report = json.loads(subprocess.check_output(command, timeout=600))
     print(report["class"])
     noise = torch.tensor(report["before"])
-    return noise, torch.tensor(report["after"]) - noise
+    return noise, torch.tensor(report["after"]) - noise, report["class"]
 
 
 def relative_error(got: torch.Tensor, expected: torch.Tensor) -> float:
