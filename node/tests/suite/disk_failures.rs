@@ -92,9 +92,11 @@ async fn write_until_unready(cluster: &Cluster, victim: u64, says: &str) -> Vec<
     let write = |_| {
         let (client, enough) = (survivor(cluster, victim), enough.clone());
         tokio::spawn(async move {
+            // A full disk shows only once the preallocated journal is full too.
+            let prompt = "a cat ".repeat(500);
             let mut jobs = Vec::new();
             while !enough.load(Ordering::Relaxed) {
-                jobs.push(submit(&client).await);
+                jobs.push(submit_prompt(&client, &prompt).await);
             }
             jobs
         })
@@ -111,7 +113,11 @@ async fn write_until_unready(cluster: &Cluster, victim: u64, says: &str) -> Vec<
 
 /// Submits and cancels again, so that the queue does not fill.
 async fn submit(client: &Client) -> JobId {
-    let job = client.submit_request(&picture("a cat", 1, 0)).await.expect("a majority accepts").job;
+    submit_prompt(client, "a cat").await
+}
+
+async fn submit_prompt(client: &Client, prompt: &str) -> JobId {
+    let job = client.submit_request(&picture(prompt, 1, 0)).await.expect("a majority accepts").job;
     client.cancel(job).await.expect("a majority accepts");
     job
 }
