@@ -12,7 +12,8 @@ import pytest
 from diffusers import AutoencoderKL
 from PIL import Image
 
-SIZE = (832, 544)
+# Decoding this at once must exceed the limit by far, since its peak memory varies between runs.
+SIZE = (928, 608)
 STEPS, STRENGTH = 24, 0.5
 # img2img runs the second half of the schedule, and its steps keep their numbers.
 FIRST_STEP, KILL_AFTER_STEP = 13, 18
