@@ -212,6 +212,16 @@ impl<'a> User<'a> {
         read.map_err(|detail| ("workflow result", detail))
     }
 
+    /// Returns a client of a node with storage, if "not found" needs its confirmation. The usual
+    /// client may have discovered a spare without storage, which does not find purged jobs.
+    fn client_with_storage(&self) -> Option<Client> {
+        let Self { context, workflow, .. } = self;
+        let is_purged =
+            context.newest().is_none_or(|it| it.state.job(id_in_state(workflow.job())).is_none());
+        (workflow.keep && is_purged && context.setup.has(Feature::MinimalSpare))
+            .then(|| context.client_of(&self.caller, self.machine))
+    }
+
     /// Returns `None` if no node can tell now.
     async fn read(&self) -> Option<Result<(), String>> {
         let describe = |file: &Bytes| {
@@ -220,7 +230,13 @@ impl<'a> User<'a> {
         };
         let result = self.workflow.result();
         let artifacts = Vec::from_iter(result.iter().map(describe));
-        match self.client.job_info(self.id()).await {
+        let mut job = self.client.job_info(self.id()).await;
+        if matches!(job, Err(Error::NotFound { .. }))
+            && let Some(client) = self.client_with_storage()
+        {
+            job = client.job_info(self.id()).await;
+        }
+        match job {
             Ok(job) if job.phase != atelier_client::Phase::Succeeded => return None,
             // The manifest is not among a job's files.
             Ok(job) if job.artifacts == artifacts[..artifacts.len() - 1] => {}
@@ -229,7 +245,13 @@ impl<'a> User<'a> {
             Err(_) => return None,
         }
         for (artifact, file) in artifacts.iter().zip(&result) {
-            match self.client.artifact(artifact).await {
+            let mut read = self.client.artifact(artifact).await;
+            if matches!(read, Err(ArtifactError::Call(Error::NotFound { .. })))
+                && let Some(client) = self.client_with_storage()
+            {
+                read = client.artifact(artifact).await;
+            }
+            match read {
                 Ok(bytes) if bytes == *file => {}
                 Err(ArtifactError::Call(it)) if !matches!(it, Error::NotFound { .. }) => {
                     return None;
