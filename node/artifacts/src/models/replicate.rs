@@ -78,8 +78,8 @@ impl Models {
 
     /// Returns whether the files have all the copies that they need.
     async fn copy_new(&self, blobs: &BTreeSet<Blob>) -> bool {
-        let (status, state) =
-            (self.parts.status.borrow().clone(), self.parts.view.borrow().state.clone());
+        let status = self.parts.status.borrow().clone();
+        let state = self.parts.view.borrow().state.clone();
         let mut goal = Goal::new(COPIES, &status, &state);
         if atelier_state::mutants::FeatureBug::LoraCopyInSameRegion.is_on() {
             goal.regions.clear();
@@ -101,7 +101,9 @@ impl Models {
         let request = ReplicateRequest { cluster: self.parts.cluster.clone(), files };
         let bytes: u64 = blobs.iter().map(|blob| blob.bytes).sum();
         let timeout = COPY_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_S_MIN);
-        let (state, mut peers) = (self.parts.view.borrow().state.clone(), self.peers());
+        // Two statements: `peers` borrows the view too, and nested borrows can deadlock.
+        let state = self.parts.view.borrow().state.clone();
+        let mut peers = self.peers();
         peers.retain(|peer| {
             !goal.excluded.contains(&peer.node)
                 && !state.regions().unresponsive.contains(&peer.node)

@@ -5,6 +5,7 @@
 mod bucket;
 mod library;
 mod origin;
+mod replicate;
 mod storage;
 mod support;
 mod transfer;
