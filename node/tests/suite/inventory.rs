@@ -15,12 +15,27 @@ async fn voters_with_lora() -> (Cluster, String) {
     let cluster = Cluster::start(Setup { engine: false, more, ..Setup::default() });
     cluster.await_registry().await;
     risen(&cluster.client(), JOB_OPTIONS_LEVEL).await;
+    await_responsive(&cluster).await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("ink.safetensors");
     fs::write(&file, atelier_testing::lora("layers", 192, 0.1)).unwrap();
     let added = cluster.cli(&["lora", "add", "ink", file.to_str().unwrap()]);
     let digest = find(&added["loras"], "name", "ink")["digest"].as_str().unwrap().to_owned();
     (cluster, digest)
+}
+
+/// Waits until no node counts another as unresponsive. Each learns that with its own next heartbeat,
+/// and a command may reach any of them.
+async fn await_responsive(cluster: &Cluster) {
+    let clients = Vec::from_iter(cluster.ids().into_iter().map(|id| cluster.client_of(id)));
+    until("every node hears from the others", || async {
+        for client in &clients {
+            let inventory = client.inventory(InventoryScope::Registered).await.ok()??;
+            inventory.unresponsive.is_empty().then_some(())?;
+        }
+        Some(())
+    })
+    .await;
 }
 
 fn blob(data: &Path, digest: &str) -> PathBuf {
@@ -141,12 +156,7 @@ async fn doctor_and_the_lists_show_a_lora_that_was_deleted_from_the_disks() {
     lose_with_node_3(&mut cluster, &digest);
     fs::remove_file(blob(&cluster.data_of(3), &digest)).unwrap();
     cluster.start_these(&[3]);
-    let client = cluster.client();
-    until("node 3 responds", || async {
-        let inventory = client.inventory(InventoryScope::Registered).await.ok()??;
-        inventory.unresponsive.is_empty().then_some(())
-    })
-    .await;
+    await_responsive(&cluster).await;
 
     let finding = diagnosis(&cluster);
     assert_eq!((&finding["check"], &finding["level"]), (&json!("copies"), &json!("fail")));
