@@ -3,7 +3,7 @@
 #
 #   docker build -f node/deploy/Dockerfile --target cpu -t atelier target/package
 
-# Debian or Ubuntu, with a glibc at least as new as that of the machine that built the package.
+# Debian or Ubuntu, with glibc 2.28 or later.
 ARG BASE=docker.io/library/debian:trixie-slim
 
 FROM $BASE AS installed
@@ -25,27 +25,20 @@ EXPOSE 7860 7861
 HEALTHCHECK --interval=10s --start-period=1h \
     CMD curl -fs http://127.0.0.1:7860/readyz || curl -fsSk https://127.0.0.1:7860/readyz
 
-# The CUDA 13 libraries and headers of docs/gpu.md. The container runtime supplies the driver,
-# which must be version 580 or later.
+# The CUDA 13 libraries and headers, in a folder that the engine searches. The container runtime
+# supplies the driver, which must be version 580 or later.
 FROM $BASE AS libraries
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ca-certificates python3-pip \
-    && pip install --no-cache-dir --timeout 180 --target /opt/cuda-pip --no-deps \
+    && pip install --no-cache-dir --timeout 180 --target /opt/atelier/cuda --no-deps \
         nvidia-cuda-nvrtc==13.0.88 nvidia-cuda-crt==13.0.88 nvidia-cuda-runtime==13.0.96 \
-        nvidia-cuda-cccl==13.0.85 nvidia-cublas==13.4.1.3 nvidia-cudnn-cu13==9.26.0.51 \
-    && cd /opt/cuda-pip/nvidia/cu13/lib \
-    && ln -s /opt/cuda-pip/nvidia/cudnn/lib/*.so.* . \
-    && ln -s libnvrtc.so.13 libnvrtc.so \
-    && ln -s libcublas.so.13 libcublas.so \
-    && ln -s libcudnn.so.9 libcudnn.so
+        nvidia-cuda-cccl==13.0.85 nvidia-cublas==13.4.1.3 nvidia-cudnn-cu13==9.26.0.51
 
 FROM installed AS cuda
-ENV CUDA_PATH=/opt/cuda-pip/nvidia/cu13 \
-    LD_LIBRARY_PATH=/opt/cuda-pip/nvidia/cu13/lib \
-    NVIDIA_DRIVER_CAPABILITIES=compute,utility
+ENV NVIDIA_DRIVER_CAPABILITIES=compute,utility
 CMD ["atelierd", "start", "--data", "/var/lib/atelier", "--http", "0.0.0.0:7860", \
      "--backend", "cuda", "--model", "/usr/share/atelier/toy/model"]
-COPY --from=libraries /opt/cuda-pip /opt/cuda-pip
+COPY --from=libraries /opt/atelier/cuda /opt/atelier/cuda
 
 # Last, so that it is the default target.
 FROM installed AS cpu

@@ -31,7 +31,7 @@ mod verify;
 mod worker_token;
 
 use anyhow::{Context, Result};
-use atelier_diffusion::LoadSettings;
+use atelier_diffusion::{BackendChoice, LoadSettings, cuda};
 use atelier_peer::config::{Config, Faults, Sources};
 use atelier_peer::peer::{
     Instruments, RunError, Signals, WorkerSetup, claim_directory, run, run_worker,
@@ -194,10 +194,17 @@ fn misconfigured(faults: &Faults) -> ExitCode {
 }
 
 fn serve_engine(arguments: &Engine) -> Result<ExitCode> {
+    // First, since it executes this program again.
+    let search = if arguments.backend == BackendChoice::Cpu { None } else { cuda::enter() };
+
     let frames = frames::take_stdout().context("cannot redirect standard output")?;
     // The peer puts these lines into its own log, with its own times.
     let log = tracing_subscriber::fmt().with_env_filter(logging::filter(&arguments.log)?);
     log.with_writer(stderr).without_time().with_ansi(false).init();
+    for line in search.map(ToString::to_string).unwrap_or_default().lines() {
+        tracing::info!("CUDA: {}", line.trim_start());
+    }
+
     let (backend, text_encoder) = (arguments.backend, arguments.text_encoder);
     let settings = LoadSettings { backend, text_encoder, ..LoadSettings::default() };
     engine::run(arguments, &settings, frames)?;

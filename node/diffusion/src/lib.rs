@@ -14,6 +14,7 @@
 //!  pipeline  holds the components and runs them step by step
 //!  options   sampler, schedule, noise and control    upscale  joins two passes into one run
 //!  backend   chooses CPU (burn-flex) or CUDA (burn-cuda) when the program runs
+//!  cuda      finds CUDA's libraries and headers
 //!  planner   has the GPU's attention kernels compiled before a job needs them
 //!  kernels   what a backend does in its own way      tap  a window for the parity check
 //! ```
@@ -40,6 +41,7 @@ pub mod autoencoder;
 pub mod backend;
 pub mod config;
 mod controlnet;
+pub mod cuda;
 pub mod flow_match;
 pub mod image;
 mod isa;

@@ -20,6 +20,8 @@ use cudarc::driver::sys::CUmemPool_attribute::CU_MEMPOOL_ATTR_RELEASE_THRESHOLD;
 use cudarc::driver::{self, CudaContext, DriverError};
 
 use super::host;
+use crate::cuda::probe::Probe;
+use crate::cuda::{self, Cause, Unusable};
 use crate::kernels::Kernels;
 use crate::kernels::cache::KernelCache;
 use crate::kernels::cuda::{CACHE, check_int8, libraries};
@@ -48,7 +50,16 @@ pub struct Card {
     pub memory_bytes: u64,
     /// Whether its memory is the host's, as on a DGX Spark or a Jetson.
     pub(super) is_integrated: bool,
+    /// Its major and minor compute capability.
+    pub(super) capability: (i32, i32),
     context: Arc<CudaContext>,
+}
+
+/// A GPU that the driver has opened, and that is new enough.
+struct Gpu {
+    context: Arc<CudaContext>,
+    name: String,
+    capability: (i32, i32),
 }
 
 impl Card {
@@ -57,11 +68,24 @@ impl Card {
     /// # Errors
     /// What is missing or does not work, and what to do.
     pub fn first() -> Result<&'static Self, String> {
-        static FIRST: LazyLock<Result<Card, String>> = LazyLock::new(|| {
-            let opened = catch_unwind(Card::open);
-            opened.unwrap_or_else(|_| Err("CUDA cannot be used; see the message above".into()))
+        Self::opened().map_err(Unusable::to_string)
+    }
+
+    /// As [`Self::first`], with the cause of a failure.
+    pub(crate) fn opened() -> Result<&'static Self, &'static Unusable> {
+        static FIRST: LazyLock<Result<Card, Unusable>> = LazyLock::new(|| {
+            catch_unwind(Card::open).unwrap_or_else(|_| {
+                Err(Unusable::new(Cause::Failed, "CUDA cannot be used; see the panic in the log"))
+            })
         });
-        FIRST.as_ref().map_err(String::clone)
+        FIRST.as_ref()
+    }
+
+    /// Checks whether the libraries of this process's environment can compile for the GPU.
+    pub(crate) fn probe() -> Result<Probe, Unusable> {
+        let gpu = Gpu::open()?;
+        let nvrtc = compiler::check(&gpu.name, gpu.capability);
+        Ok(Probe { driver_release: compiler::driver_release(), nvrtc })
     }
 
     /// Bytes of its memory that nobody has now, once what is kept for later tensors was given back; none where the driver does not say.
@@ -87,22 +111,21 @@ impl Card {
         checked.clone()
     }
 
-    fn open() -> Result<Self, String> {
-        // SAFETY: loading the driver's library runs nothing but its own initialisers.
-        if !unsafe { driver::sys::is_culib_present() } {
-            return Err("there is no NVIDIA driver (libcuda.so.1)".into());
+    fn open() -> Result<Self, Unusable> {
+        if let Some(failure) = cuda::search_failure() {
+            return Err(failure.clone());
         }
-        let refused = |error: DriverError| format!("the NVIDIA driver answers {:?}", error.0);
-        let context = CudaContext::new(0).map_err(refused)?;
-        let name = context.name().map_err(refused)?;
-        let (major, minor) = context.compute_capability().map_err(refused)?;
-        if (major, minor) < CAPABILITY_MIN {
-            return Err(format!(
-                "{name} has compute capability {major}.{minor}, BF16 needs 8.0; use an RTX 30, an \
-                 A100 or a newer GPU"
-            ));
-        }
-        let nvrtc = compiler::check(&name, (major, minor))?;
+
+        let gpu = Gpu::open()?;
+        let nvrtc = compiler::check(&gpu.name, gpu.capability).map_err(|reason| {
+            let remedy = "set CUDA_PATH and LD_LIBRARY_PATH to another or a newer CUDA toolkit";
+            Unusable::new(Cause::Libraries, format!("{reason}; {remedy}"))
+        })?;
+        Self::start(gpu, &nvrtc).map_err(|message| Unusable::new(Cause::Failed, message))
+    }
+
+    /// Runs the first kernel, checks the libraries and measures the memory.
+    fn start(Gpu { context, name, capability }: Gpu, nvrtc: &str) -> Result<Self, String> {
         let kind = format!("{name}-driver-{}-nvrtc-{nvrtc}", driver_version());
         let uuid =
             context.uuid().map_err(refused)?.bytes.map(|byte| format!("{byte:02x}")).concat();
@@ -132,8 +155,36 @@ impl Card {
         // The checks have loaded most of the kernels that `LAZY_BYTES` is reserved for.
         let free = free_before.min(memory()?.0 + LAZY_BYTES / 2);
         let (kind, memory_bytes) = (kind.replace([' ', '/'], "-"), usable_bytes(free, total));
-        Ok(Self { device, name, kind, memory_bytes, is_integrated, context })
+        Ok(Self { device, name, kind, memory_bytes, is_integrated, capability, context })
     }
+}
+
+impl Gpu {
+    fn open() -> Result<Self, Unusable> {
+        // SAFETY: loading the driver's library runs nothing but its own initialisers.
+        if !unsafe { driver::sys::is_culib_present() } {
+            let message = "there is no NVIDIA driver (libcuda.so.1); install it, or start the \
+                container with --gpus all";
+            return Err(Unusable::new(Cause::Driver, message));
+        }
+
+        let failed = |error| Unusable::new(Cause::Driver, refused(error));
+        let context = CudaContext::new(0).map_err(failed)?;
+        let name = context.name().map_err(failed)?;
+        let capability @ (major, minor) = context.compute_capability().map_err(failed)?;
+        if capability < CAPABILITY_MIN {
+            let message = format!(
+                "{name} has compute capability {major}.{minor}, BF16 needs 8.0; use an RTX 30, an \
+                 A100 or a newer GPU"
+            );
+            return Err(Unusable::new(Cause::OldGpu, message));
+        }
+        Ok(Self { context, name, capability })
+    }
+}
+
+fn refused(error: DriverError) -> String {
+    format!("the NVIDIA driver answers {:?}; check nvidia-smi as the same user", error.0)
 }
 
 /// The memory that the plan may count on, including its reserve of [`RUNTIME_BYTES`].

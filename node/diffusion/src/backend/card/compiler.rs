@@ -1,7 +1,7 @@
 //! Checks NVRTC, which compiles each kernel on its first use, before CubeCL depends on it.
 //!
 //! CubeCL reports a failed compilation as a panic on its own thread. These checks turn the known
-//! causes into errors with a remedy.
+//! causes into errors.
 
 use std::path::Path;
 
@@ -20,30 +20,22 @@ const PROBE: &str = "#include <cuda_runtime.h>
 
 /// Returns NVRTC's version, if it can compile kernels for this GPU and its driver.
 pub(super) fn check(gpu: &str, capability: Version) -> Result<String, String> {
-    let version @ (major, minor) = version().ok_or(
-        "there is no libnvrtc.so; install the CUDA toolkit, or set LD_LIBRARY_PATH (see docs/gpu.md)",
-    )?;
+    let version @ (major, minor) = version().ok_or("there is no loadable libnvrtc.so")?;
     // CubeCL gives the driver PTX, for which a newer minor version is too new as well.
     if let Some(newest) = driver_release().filter(|newest| version > *newest) {
         return Err(format!(
-            "NVRTC is of CUDA {major}.{minor}, the driver takes {}.{} at most; install that toolkit, or a newer driver",
+            "NVRTC is of CUDA {major}.{minor}, the driver takes {}.{} at most",
             newest.0, newest.1
         ));
     }
     let architecture = capability.0 * 10 + capability.1;
     if architectures().is_some_and(|known| !known.contains(&architecture)) {
-        return Err(format!(
-            "NVRTC {major}.{minor} cannot compile for {gpu} (sm_{architecture}); install a newer CUDA toolkit, and put it first in LD_LIBRARY_PATH (see docs/gpu.md)"
-        ));
+        return Err(format!("NVRTC {major}.{minor} cannot compile for {gpu} (sm_{architecture})"));
     }
-    let include = cubecl::cuda::install::cuda_path()
-        .ok_or("there are no CUDA headers; install the CUDA toolkit, or set CUDA_PATH (see docs/gpu.md)")?
-        .join("include");
+    let include =
+        cubecl::cuda::install::cuda_path().ok_or("there are no CUDA headers")?.join("include");
     compile_probe(&include, architecture).map_err(|reason| {
-        format!(
-            "NVRTC {major}.{minor} cannot compile with the headers in {}: {reason}; set CUDA_PATH to a complete CUDA toolkit (docs/gpu.md shows how to make one from pip's packages)",
-            include.display()
-        )
+        format!("NVRTC {major}.{minor} cannot compile with these headers: {reason}")
     })?;
     if let Some(headers) = headers_major(&include).filter(|headers| *headers != major) {
         tracing::warn!(
@@ -86,11 +78,13 @@ fn architectures() -> Option<Vec<i32>> {
 
 /// Compiles [`PROBE`] with CubeCL's include paths. The error is the compiler's first complaint.
 fn compile_probe(include: &Path, architecture: i32) -> Result<(), String> {
+    // As CubeCL does. NVRTC 11.8 knows sm_90, but not sm_90a.
+    let suffix = if architecture >= 90 { "a" } else { "" };
     let options = CompileOptions {
         include_paths: [include, &include.join("cccl")]
             .map(|path| path.display().to_string())
             .into(),
-        options: vec![format!("--gpu-architecture=compute_{architecture}")],
+        options: vec![format!("--gpu-architecture=sm_{architecture}{suffix}")],
         ..CompileOptions::default()
     };
     match nvrtc::compile_ptx_with_opts(PROBE, options) {
