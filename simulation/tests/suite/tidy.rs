@@ -42,6 +42,11 @@ pub(crate) fn sources() -> Vec<(String, String)> {
         .collect()
 }
 
+/// Counts lines without blank ones and comments, so that the limits do not discourage either.
+fn code_lines<'a>(lines: impl Iterator<Item = &'a str>) -> usize {
+    lines.map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//")).count()
+}
+
 /// First line and length of each function with a body, of a file that rustfmt has laid out.
 fn functions(text: &str) -> Vec<(usize, usize)> {
     let lines: Vec<&str> = text.lines().collect();
@@ -60,7 +65,7 @@ fn functions(text: &str) -> Vec<(usize, usize)> {
         }
         let end = format!("{}}}", &line[..line.len() - body.len()]);
         let length = lines[start..].iter().position(|l| *l == end).map_or(1, |n| n + 1);
-        found.push((start + 1, length));
+        found.push((start + 1, code_lines(lines[start..start + length].iter().copied())));
     }
     found
 }
@@ -68,7 +73,7 @@ fn functions(text: &str) -> Vec<(usize, usize)> {
 #[test]
 fn functions_are_found_and_measured() {
     let text = "struct A {\n    f: fn() -> u8,\n}\ntrait B {\n    fn c(\n        &self,\n    );\n}\n\
-                pub async fn d() {\n    e();\n}\n";
+                pub async fn d() {\n\n    // Why.\n    e();\n}\n";
     assert_eq!(functions(text), [(9, 3)]);
 }
 
@@ -90,7 +95,7 @@ fn no_file_is_two_things() {
     let long: Vec<_> = sources()
         .into_iter()
         .filter(|(name, _)| !LONG_FILES.contains(&name.as_str()))
-        .map(|(name, text)| (name, text.lines().count()))
+        .map(|(name, text)| (name, code_lines(text.lines())))
         .filter(|(_, lines)| *lines > FILE_LINES_MAX)
         .collect();
     assert!(long.is_empty(), "files above {FILE_LINES_MAX} lines: {long:?}");
