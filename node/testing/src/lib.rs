@@ -67,6 +67,11 @@ fn build_directory() -> PathBuf {
     directories.find(|it| !it.ends_with("deps")).expect("it is in a directory").to_owned()
 }
 
+/// Returns how often a test repeats: `quick` times in `make test`, and `full` in `make test-full`.
+pub fn rounds<T>(quick: T, full: T) -> T {
+    if std::env::var_os("ATELIER_TEST_FULL").is_some() { full } else { quick }
+}
+
 /// Reserves TCP ports on loopback until this process ends.
 ///
 /// They are below the range of outgoing connections, and each has a lock file, so a port stays free while its

@@ -3,6 +3,7 @@
 use atelier_simulation::cluster::{Event, Fault, FaultKind, Plan, Plant, Run, Wish, run, run_with};
 use atelier_simulation::operations::Operation;
 use atelier_simulation::world::Damage;
+use atelier_testing::rounds;
 use std::collections::BTreeMap;
 
 const SEEDS: u64 = 12;
@@ -49,7 +50,7 @@ fn no_fault_ends_another_one() {
 
 #[test]
 fn the_same_seed_gives_the_same_run_to_the_last_frame() {
-    for seed in [3, 5, 8] {
+    for seed in [3, 5, 8].into_iter().take(rounds(1, 3)) {
         assert_eq!(played(seed), played(seed), "seed {seed}");
     }
 }
@@ -88,7 +89,8 @@ fn vacancy(events: &[(u64, Event)], machine: u64) -> Option<u64> {
 fn a_leader_that_dies_is_succeeded_before_its_lease_is_over() {
     const LEASE_MS: u64 = 450;
     let mut vacancies = Vec::new();
-    for seed in 1..=6 {
+    let seeds = rounds(2, 6);
+    for seed in 1..=seeds {
         for peer in 1..=3 {
             let crash = Fault { at_ms: 9_000, for_ms: 5_000, kind: FaultKind::Crash { peer } };
             let mut plan = calm(seed, crash);
@@ -99,7 +101,7 @@ fn a_leader_that_dies_is_succeeded_before_its_lease_is_over() {
         }
     }
     println!("without a leader for {vacancies:?} ms");
-    assert!(vacancies.len() >= 4, "{vacancies:?}");
+    assert!(vacancies.len() as u64 >= (2 * seeds).div_ceil(3), "{vacancies:?}");
     assert!(vacancies.iter().all(|vacancy| *vacancy < LEASE_MS / 2), "{vacancies:?}");
 }
 
@@ -129,7 +131,8 @@ fn a_job_whose_worker_dies_goes_on_before_the_lease_time_is_over() {
 #[test]
 fn an_older_copy_of_a_disk_is_found_out_while_the_same_leader_leads() {
     let mut found_out = 0;
-    for seed in 1..=6 {
+    let seeds = rounds(2, 6);
+    for seed in 1..=seeds {
         for peer in 1..=3 {
             let kind = FaultKind::OldDisk { peer };
             let run = run(&calm(seed, Fault { at_ms: 4_000, for_ms: 8_000, kind }));
@@ -139,8 +142,8 @@ fn an_older_copy_of_a_disk_is_found_out_while_the_same_leader_leads() {
         }
     }
     // A leader's copy, or one as new as the disk, is none that anybody could tell.
-    println!("{found_out} of 18 older copies were found out");
-    assert!(found_out >= 6, "{found_out}");
+    println!("{found_out} of {} older copies were found out", 3 * seeds);
+    assert!(found_out as u64 >= seeds, "{found_out}");
 }
 
 #[test]
@@ -148,10 +151,13 @@ fn whatever_was_written_wrong_is_found_out_however_it_was() {
     let mut found_out = BTreeMap::new();
     for seed in 1..=30 {
         // Votes are seldom hit, so the seeds go on until one is.
-        if seed > 2 && found_out.len() == 3 {
+        let is_extra = seed > rounds(1, 2);
+        if is_extra && found_out.len() == 3 {
             break;
         }
-        for how in Damage::ALL {
+        let can_hit_votes = [Damage::Torn, Damage::Corrupted];
+        let damages: &[Damage] = if is_extra { &can_hit_votes } else { &Damage::ALL };
+        for &how in damages {
             let kind = FaultKind::Damage { peer: 1 + seed % 3, how };
             let mut plan = calm(seed, Fault { at_ms: 9_000, for_ms: 2_000, kind });
             plan.shape.snapshot_entries = 5;

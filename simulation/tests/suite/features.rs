@@ -77,7 +77,7 @@ fn a_plan_that_lacks_a_feature_is_refused() {
 
 #[test]
 fn short_runs_with_random_features_hold() {
-    for seed in 1..=6 {
+    for seed in 1..=atelier_testing::rounds(2, 6) {
         let plan = Plan::brief(seed).with_features();
         assert_eq!((plan.check(), run(&plan).violation), (Ok(()), None), "seed {seed}");
     }

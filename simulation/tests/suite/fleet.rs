@@ -64,7 +64,7 @@ fn workers_join_once_every_node_is_upgraded() {
 
 #[test]
 fn short_runs_with_ephemeral_workers_hold() {
-    for seed in 1..=4 {
+    for seed in 1..=atelier_testing::rounds(2, 4) {
         let plan = Plan::brief(seed).with_features().with_fleet();
         assert_eq!((plan.check(), run(&plan).violation), (Ok(()), None), "seed {seed}");
     }

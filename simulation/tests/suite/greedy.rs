@@ -53,7 +53,7 @@ fn a_job_that_is_too_large_goes_to_a_larger_worker_or_fails() {
 
 #[test]
 fn short_runs_with_a_greedy_tenant_hold() {
-    for seed in 1..=3 {
+    for seed in 1..=atelier_testing::rounds(2, 3) {
         let plan = Plan::brief(seed).with_features().with_tight_retention().with_mixed_sizes();
         assert_eq!((plan.check(), run(&plan).violation), (Ok(()), None), "seed {seed}");
     }

@@ -48,7 +48,7 @@ fn a_pool_starts_once_every_node_is_upgraded() {
 
 #[test]
 fn short_runs_with_a_pool_hold() {
-    for seed in 1..=4 {
+    for seed in 1..=atelier_testing::rounds(2, 4) {
         run_through(&Plan::brief(seed).with_features().with_pool(), &["a workflow succeeds"]);
     }
 }

@@ -4,11 +4,6 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Seeds of each rig; `make test-full` sets more.
-fn seeds() -> u64 {
-    std::env::var("SAMENESS_SEEDS").map_or(2, |text| text.parse().expect("a number"))
-}
-
 struct Hashes {
     lines: Vec<String>,
     entropy: u64,
@@ -60,7 +55,7 @@ fn hashes(folder: &Path, rig: &str, (from, seeds): (u64, u64), hurries: bool) ->
 fn check(rig: &str) -> (Hashes, Hashes) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     witness(folder.path());
-    let seeds = seeds();
+    let seeds = atelier_testing::rounds(2, 20);
     let first = hashes(folder.path(), rig, (1, seeds), false);
     let second = hashes(folder.path(), rig, (1, seeds), true);
     let last = hashes(folder.path(), rig, (seeds, 1), false);
