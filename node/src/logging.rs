@@ -10,6 +10,7 @@ use atelier_peer::config::{Config, LogFormat};
 use file_rotate::suffix::AppendCount;
 use file_rotate::{ContentLimit, FileRotate, compression::Compression};
 use tracing_appender::non_blocking::{NonBlocking, WorkerGuard};
+use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
@@ -45,6 +46,13 @@ pub(crate) fn start(config: &Config) -> Result<Log> {
         kept = Some((worker, own));
     }
     tracing_subscriber::registry().with(sinks).with(filter(&config.log)?).init();
+
+    for word in unknown_levels(&config.log) {
+        tracing::warn!(
+            "log filter: `{word}` is not a level, so it is read as a module; the levels are off, \
+         error, warn, info, debug and trace"
+        );
+    }
     Ok(Log { _files: kept })
 }
 
@@ -94,9 +102,39 @@ const AUDIT: &str = "atelier::audit=info";
 
 /// A later directive outranks an earlier one, so whoever wants to hear more of openraft, or nothing of the acts, can.
 pub(crate) fn filter(text: &str) -> Result<EnvFilter> {
-    let directives: Vec<_> = text.split(',').flat_map(with_former_modules).collect();
-    let all = format!("{QUIET},{AUDIT},{}", directives.join(","));
-    EnvFilter::try_new(all).with_context(|| format!("log filter `{text}`"))
+    let parse = |all: &str| EnvFilter::try_new(all).with_context(|| format!("log filter `{text}`"));
+
+    // A filter that names only modules turns all others off. A misspelt level must not do that.
+    let mut directives = Vec::new();
+    if unknown_levels(text).next().is_some() {
+        directives.push("warn".to_owned());
+    }
+    for directive in text.split(',') {
+        directives.extend(with_former_modules(&with_standard_level(directive)));
+    }
+    let directives = directives.join(",");
+
+    // An engine applies the same filter by module, so the node relays every level that can pass it.
+    let relayed = parse(&directives)?.max_level_hint().unwrap_or(LevelFilter::TRACE);
+    parse(&format!("{QUIET},{AUDIT},atelier::engine={relayed},{directives}"))
+}
+
+/// Replaces the level `warning`, as Python and syslog spell it, with `warn`.
+fn with_standard_level(directive: &str) -> String {
+    let (target, level) = directive.split_at(directive.rfind('=').map_or(0, |at| at + 1));
+    match level.eq_ignore_ascii_case("warning") {
+        true => format!("{target}warn"),
+        false => directive.to_owned(),
+    }
+}
+
+/// Returns the directives that are neither a level nor clearly about a module. They cannot be
+/// refused, because any word may be the name of a crate.
+fn unknown_levels(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').filter(|directive| {
+        let names_module = directive.starts_with("atelier") || directive.contains(['=', '[', ':']);
+        !names_module && with_standard_level(directive).parse::<LevelFilter>().is_err()
+    })
 }
 
 /// Each module that `atelier_peer` had before it was split, and its present target.
@@ -173,6 +211,43 @@ mod tests {
         assert_eq!(debugs("info,atelier_peer=debug"), (true, true));
         assert_eq!(debugs("info,atelier_peer::supervisor=debug"), (false, true));
         assert_eq!(debugs("atelier_peer=debug,atelier_raft=warn"), (false, true));
+    }
+
+    /// Returns whether a filter passes the node's WARN and INFO, and an engine's DEBUG.
+    fn passed(text: &str) -> [bool; 3] {
+        let subscriber = tracing_subscriber::registry().with(filter(text).expect("a filter"));
+        tracing::subscriber::with_default(subscriber, || {
+            [
+                tracing::enabled!(target: "atelier_raft", tracing::Level::WARN),
+                tracing::enabled!(target: "atelier_raft", tracing::Level::INFO),
+                tracing::enabled!(target: "atelier::engine", tracing::Level::DEBUG),
+            ]
+        })
+    }
+
+    #[test]
+    fn warning_means_warn() {
+        for text in ["warning", "WARNING", "info,atelier_raft=warning", "atelier_peer=Warning"] {
+            assert_eq!(passed(text), [true, false, false], "{text}");
+            assert_eq!(unknown_levels(text).next(), None);
+        }
+    }
+
+    #[test]
+    fn a_misspelt_level_keeps_the_warnings_or_is_refused() {
+        assert_eq!(passed("wran")[..2], [true, false]);
+        assert_eq!(passed("info,debgu")[..2], [true, true]);
+        assert_eq!(Vec::from_iter(unknown_levels("info,debgu,atelier_api,h2=off,")), ["debgu"]);
+        assert!(filter("atelier_raft=wran").is_err());
+
+        assert_eq!(passed("off"), [false; 3]);
+        assert_eq!(passed("atelier_api")[..2], [false; 2]);
+    }
+
+    #[test]
+    fn a_directive_for_a_module_of_the_engine_lets_its_lines_through() {
+        assert_eq!(passed("warn,atelier_diffusion=debug"), [true, false, true]);
+        assert_eq!(passed("debug,atelier::engine=off"), [true, true, false]);
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub mod child;
 mod convert;
 pub mod frame;
 mod keeper;
+mod log_relay;
 mod order;
 mod order_error;
 mod pipes;

@@ -4,6 +4,7 @@
 //! frame that is read halfway cannot be read again. Dropping the process kills the child.
 
 use super::frame::{FrameError, receive_frame, send_frame};
+use super::log_relay::LogRelay;
 use super::resource_usage;
 use atelier_proto::engine::v1::{EngineReply, EngineRequest, engine_reply::Reply};
 use std::fmt;
@@ -244,6 +245,7 @@ async fn read_frames(
 async fn read_lines(errors: ChildStderr, last_line: Arc<Mutex<Option<String>>>) {
     let mut errors = BufReader::new(errors);
     let mut line = Vec::new();
+    let mut log = LogRelay::new();
     loop {
         line.clear();
         let mut limited = (&mut errors).take(LINE_BYTES_MAX);
@@ -254,7 +256,7 @@ async fn read_lines(errors: ChildStderr, last_line: Arc<Mutex<Option<String>>>) 
         let text = String::from_utf8_lossy(&line);
         let text = text.trim_end();
         if !text.is_empty() {
-            tracing::info!(target: "atelier::engine", "{text}");
+            log.write(text);
             let mut last_line = last_line.lock().unwrap_or_else(PoisonError::into_inner);
             *last_line = Some(text.to_owned());
         }
