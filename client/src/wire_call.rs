@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::error::Error;
 
 impl Client {
-    /// Sends a read that needs no leader. Only for `atelier doctor`; not part of the library's API.
+    /// Sends a read that needs no leader. Only for the command line; not part of the library's API.
     #[doc(hidden)]
     pub async fn read_wire<Q, R, F>(
         &self,

@@ -35,6 +35,8 @@ pub struct EphemeralWorker {
     pub engine_state: Option<String>,
     /// Why an engine is unfit.
     pub fault: Option<String>,
+    /// Why it computes on the CPU beside a GPU, and the remedy.
+    pub cpu_fallback: Option<String>,
     /// The name of its first GPU.
     pub gpu: Option<String>,
     /// The temperature of its GPU.
@@ -156,6 +158,7 @@ impl Client {
 fn worker(mut member: wire::Member) -> Result<Option<EphemeralWorker>, Error> {
     let (report, celsius) = (member.worker.take().unwrap_or_default(), member.celsius);
     let pool = (!member.protocol.is_empty()).then(|| member.serves.clone());
+    let cpu_fallback = member.cpu_fallback.take().unwrap_or_default();
     let member = convert::member(member)?;
     let filled = |text: String| Some(text).filter(|text| !text.is_empty());
     let host = member.address.split_once("://").map_or(&*member.address, |(_, host)| host);
@@ -165,6 +168,7 @@ fn worker(mut member: wire::Member) -> Result<Option<EphemeralWorker>, Error> {
         attached_to: Some(report.attached_to).filter(|node| *node > 0),
         engine_state: filled(report.engine),
         fault: filled(report.detail),
+        cpu_fallback: filled(cpu_fallback.message),
         gpu: filled(report.gpu),
         celsius,
         restarts: report.restarts,

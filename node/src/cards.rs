@@ -3,6 +3,8 @@
 //! Its library is loaded when the program runs; without a driver there are no cards. A driver can hang with its card,
 //! so a thread of its own asks, and whoever looks is told what it found last.
 
+use std::fs;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -20,6 +22,13 @@ const AGE_MAX: Duration = Duration::from_secs(30);
 /// How long a starting node waits for the number of GPUs. Without persistence mode, the driver
 /// needs seconds to initialise each of them.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Where NVIDIA's driver has a directory for each card.
+const DRIVER: &str = "proc/driver/nvidia/gpus";
+/// The driver's program that creates device files.
+const MODPROBE: &str = "usr/bin/nvidia-modprobe";
+/// What CUDA, and whoever starts this peer, names the cards in that a process may use.
+pub(crate) const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
 
 /// What was found last, and when.
 struct Seen(Mutex<(Instant, Vec<Card>)>);
@@ -42,9 +51,46 @@ pub(crate) fn start() -> Arc<dyn Cards> {
     seen
 }
 
+/// Lists the GPUs that this process may use, whether or not this build can.
+pub(crate) fn visible() -> Vec<String> {
+    let count = count().unwrap_or_else(|| gpu_count(Path::new("/")));
+    cards(count, std::env::var(VISIBLE).ok().as_deref())
+}
+
+/// The cards that this process may use, each as [`VISIBLE`] names it: by its number on this machine, or by its uuid.
+fn cards(count: usize, visible: Option<&str>) -> Vec<String> {
+    let Some(visible) = visible else { return (0..count).map(|card| card.to_string()).collect() };
+    let is_card = |name: &&str| match name.parse::<usize>() {
+        Ok(number) => number < count,
+        Err(_) => count > 0 && (name.starts_with("GPU-") || name.starts_with("MIG-")),
+    };
+    // As CUDA reads it: what stands behind a name that means nothing is not seen.
+    visible.split(',').map(str::trim).take_while(is_card).map(str::to_owned).collect()
+}
+
+/// Counts the GPUs that CUDA can open, in the file system at `root`. A container has no NVML unless
+/// it was given the driver's `utility` capability.
+///
+/// In a container the driver lists all of the host's GPUs, but only the assigned ones have a device
+/// file. CUDA numbers those from 0, whatever their minor numbers.
+fn gpu_count(root: &Path) -> usize {
+    let has_device = |gpu: fs::DirEntry| {
+        let information = fs::read_to_string(gpu.path().join("information")).unwrap_or_default();
+        let minor = information.lines().find_map(|line| line.strip_prefix("Device Minor:"));
+        minor.is_none_or(|minor| root.join(format!("dev/nvidia{}", minor.trim())).exists())
+    };
+    let gpus = fs::read_dir(root.join(DRIVER)).into_iter().flatten().flatten();
+    let found: Vec<bool> = gpus.map(has_device).collect();
+    match found.iter().filter(|has_device| **has_device).count() {
+        // A freshly booted host may have no device files until CUDA runs this program.
+        0 if root.join(MODPROBE).exists() => found.len(),
+        count => count,
+    }
+}
+
 /// Counts the GPUs that this process may open; `None` if NVML is missing, fails or hangs.
 pub(crate) fn count() -> Option<usize> {
-    count_with(Nvml::init, COUNT_TIMEOUT)
+    count_with(open, COUNT_TIMEOUT)
 }
 
 fn count_with(
@@ -64,7 +110,7 @@ fn count_with(
 /// Returns the model name of a GPU, given its number or its UUID.
 pub(crate) fn name(card: String) -> Option<String> {
     let name = move || {
-        let driver = Nvml::init()?;
+        let driver = open()?;
         let device = match card.parse() {
             Ok(index) => driver.device_by_index(index),
             Err(_) => driver.device_by_uuid(card),
@@ -72,6 +118,16 @@ pub(crate) fn name(card: String) -> Option<String> {
         device?.name()
     };
     ask(name, COUNT_TIMEOUT)
+}
+
+/// Loads NVML, which GKE and WSL2 may keep outside the loader's path.
+fn open() -> Result<Nvml, NvmlError> {
+    Nvml::init().or_else(|error| {
+        let folders = atelier_diffusion::cuda::driver_folders();
+        let mut libraries = folders.iter().map(|folder| folder.join("libnvidia-ml.so.1"));
+        let library = libraries.find(|library| library.exists()).ok_or(error)?;
+        Nvml::builder().lib_path(library.as_os_str()).init()
+    })
 }
 
 /// Asks the driver on another thread, since it can hang.
@@ -88,7 +144,7 @@ fn ask<T: Send + 'static>(
 
 /// Looks again and again, until nobody wants to know.
 fn watch(seen: &Weak<Seen>) {
-    let Ok(driver) = Nvml::init() else { return };
+    let Ok(driver) = open() else { return };
     loop {
         let found = look(&driver);
         let Some(seen) = seen.upgrade() else { return };

@@ -3,6 +3,8 @@
 //! Owns `atelierd engine`, a child of the peer that speaks frames over standard input and output. It knows
 //! orders and pictures, not jobs or leases. When it dies only this process dies; the peer starts another.
 
+mod cpu_fallback;
+
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,7 +18,7 @@ use atelier_engine::port::{
     ControlNetCapacity, EngineInfo, EngineStep, ImageDefaults, Output, Point, Preview, StageTimes,
 };
 use atelier_engine::process::{DrawFailure, EngineServer, Order, OrderError, Teller, Told};
-use atelier_prompt::label::{STEPS_BASE, STEPS_DISTILLED};
+use atelier_prompt::label::{STEPS_BASE, STEPS_DISTILLED, TOY};
 use atelier_state::Warning;
 use bytes::Bytes;
 
@@ -72,11 +74,20 @@ pub(crate) fn run(
         server.self_tested(took);
     }
     tracing::info!(model = info.model, class = info.class, "engine ready");
+    if info.model == TOY {
+        tracing::info!("this is the toy model, which generates only simple icons");
+    }
     if let Some(capacity) = pipeline.controlnet_capacity() {
         let (available_bytes, bits_per_weight) =
             (capacity.available_bytes, capacity.bits_per_weight);
         server.has_capacity(ControlNetCapacity { available_bytes, bits_per_weight });
     }
+
+    let (fallback, warning) = cpu_fallback::detect(settings.backend).unzip();
+    if let Some(fallback) = fallback {
+        server.fell_back(fallback);
+    }
+
     let planner = pipeline.planner();
     server.plan_with(move |job| {
         if let Ok((request, options)) = job_options::without_files(job) {
@@ -85,14 +96,19 @@ pub(crate) fn run(
     });
     let mut model = Adapted::new(pipeline, info.files.directory.clone());
     server.run_overlapped(io::stdin(), &info, |order, tell| {
-        let last = draw(&mut model, order, tell)?;
+        let last = draw(&mut model, order, warning.as_ref(), tell)?;
         Ok(Box::new(move |tell: &mut Teller<'_>| _ = last.encode(tell)))
     })?;
     Ok(())
 }
 
 /// Draws every image of an order that is not finished, telling each step. Returns the last one.
-fn draw(model: &mut Adapted, order: &Order, tell: &mut Teller<'_>) -> Result<Decoded, OrderError> {
+fn draw(
+    model: &mut Adapted,
+    order: &Order,
+    device_warning: Option<&Warning>,
+    tell: &mut Teller<'_>,
+) -> Result<Decoded, OrderError> {
     let mut framing = Framing::new(order)?;
     let request = job_options::request(&order.job, &mut framing);
     let (begun, first) = (Instant::now(), order.resume.as_ref().map_or(0, |point| point.image));
@@ -115,6 +131,7 @@ fn draw(model: &mut Adapted, order: &Order, tell: &mut Teller<'_>) -> Result<Dec
     // LoRAs are read before the prompt is.
     let spent = StageTimes { encode_us: micros(begun), ..StageTimes::default() };
     let mut warnings = truncations(pipeline.tokenizer(), &request);
+    warnings.extend(device_warning.cloned());
     let is_tiled = pipeline.needs_tiles(&request, &options);
     if is_tiled {
         warnings.push(tiling());
@@ -389,7 +406,7 @@ mod tests {
             true
         };
         let model = &mut Adapted::new(pipeline, toy);
-        draw(model, &order, &mut tell).expect("an image").encode(&mut tell);
+        draw(model, &order, None, &mut tell).expect("an image").encode(&mut tell);
         (codes, last)
     }
 

@@ -10,6 +10,7 @@ mod config;
 mod connection;
 mod contexts;
 mod controlnet;
+mod cpu_fallback;
 mod daemon;
 mod demo;
 mod deploy;

@@ -7,11 +7,12 @@ use std::process::{Child, Command};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use atelier_prompt::label::TOY;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{Winsize, tcgetattr, tcsetwinsize};
 
-use super::commands::{JOB, atelier, submit};
+use super::commands::{JOB, atelier, run, stderr, stdout, submit};
 use super::support::{Peer, cluster, lock};
 
 const CTRL_C: &str = "\x03";
@@ -236,6 +237,19 @@ fn the_live_view_goes_on_when_nobody_answers() {
     terminal.until("NO NODE RESPONDS");
     terminal.type_in("q");
     assert_eq!(terminal.ended(), Some(0));
+}
+
+#[test]
+fn the_toy_model_is_marked_on_a_terminal_and_keeps_its_label_in_a_pipe() {
+    let (world, peers) = cluster(1);
+    lock(&world).members[0].model = TOY.to_owned();
+
+    for command in [&["status"][..], &["member", "list"]] {
+        Terminal::start(&peers[0], command).until(&format!("{TOY} [toy]"));
+        assert!(stdout(&run(&peers[0], command)).contains(&format!("\t{TOY}\t")));
+    }
+    Terminal::start(&peers[0], &["status", "--format", "json"]).until(&format!("{TOY:?}"));
+    assert!(stderr(&run(&peers[0], &["status"])).contains("is the toy model"));
 }
 
 #[test]

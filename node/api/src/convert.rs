@@ -421,6 +421,8 @@ pub(crate) struct MemberLiveness {
     pub(crate) features: u32,
     /// What its engine takes of its machine.
     pub(crate) vitals: Vitals,
+    /// Why its engine computes on the CPU beside a GPU.
+    pub(crate) cpu_fallback: Option<wire::CpuFallback>,
     /// What an ephemeral worker last reported.
     pub(crate) worker: Option<WorkerStatus>,
     /// The node that relays an ephemeral worker's heartbeats; 0: none.
@@ -489,6 +491,7 @@ pub(crate) fn member(
         memory_bytes: opinion.vitals.memory,
         memory_total_bytes: opinion.vitals.memory_total,
         celsius: opinion.vitals.celsius,
+        cpu_fallback: opinion.cpu_fallback.clone(),
         serves: known.and_then(|n| n.serves.as_deref()).unwrap_or_default().to_owned(),
         protocol: pool.map_or("", |pool| pool.protocol.name()).to_owned(),
         worker: state.is_ephemeral(node).then(|| worker_report(node, state, opinion)),

@@ -22,7 +22,7 @@ use crate::members::status::small_digest;
 use atelier_cluster::cluster_time::APART_MAX;
 use atelier_engine::model_files::check::{Difference, Look, ModelCheck};
 use atelier_engine::port::{Engine, EngineInfo, EngineState};
-use atelier_health::{Message, failure, node as rules, passed, text, warning};
+use atelier_health::{Message, cpu_fallback, failure, node as rules, passed, text, warning};
 use atelier_net::tls::Tls;
 use atelier_ports::lineage::base_of;
 use atelier_ports::mount::Mount;
@@ -137,8 +137,11 @@ impl Gateway {
         findings.extend(archive::check(&state, self.parts.archive.as_deref(), now_ms));
         findings.extend(webhooks::check(&state, now_ms).filter(|_| status.is_leader));
         findings.push(drawing(&engines));
-        findings
-            .extend(device(&engines, self.parts.metrics.cards().len()).into_iter().chain(model));
+        match engine.and_then(|engine| engine.cpu_fallback()) {
+            Some(fallback) => findings.push(cpu_fallback::of_node(status.node.0, &fallback)),
+            None => findings.extend(device(&engines)),
+        }
+        findings.extend(model);
         findings.extend(versions::check(&state, &status, now_ms));
         findings.extend(configured_primary(&state, &self.configured_primary));
         findings.extend(ways.into_iter().chain(config));
@@ -425,8 +428,8 @@ fn drawing(engines: &[EngineState]) -> wire::Finding {
     }
 }
 
-/// Tells on what the engines that are ready draw, on a machine with so many graphics cards.
-fn device(engines: &[EngineState], cards: usize) -> Option<wire::Finding> {
+/// Names the devices of the engines that are ready.
+fn device(engines: &[EngineState]) -> Option<wire::Finding> {
     // A determinism class says it: `build/backend/device kind/fingerprint`.
     let device = |engine| match engine {
         &EngineState::Ready(EngineInfo { ref class, serves: None, .. }) => {
@@ -438,11 +441,8 @@ fn device(engines: &[EngineState], cards: usize) -> Option<wire::Finding> {
     let devices: BTreeSet<(bool, &str)> = engines.iter().filter_map(device).collect();
     let has_card = devices.last()?.0;
     let kinds = devices.into_iter().map(|(_, kind)| kind).collect::<Vec<_>>().join(", ");
-    if has_card || cards == 0 {
-        let found = if has_card { text::device_gpu(kinds) } else { text::device_cpu(kinds) };
-        return Some(passed(text::check_device(), found));
-    }
-    Some(warning(text::check_device(), text::device_gpus_unused(cards), text::fix_use_gpu()))
+    let found = if has_card { text::device_gpu(kinds) } else { text::device_cpu(kinds) };
+    Some(passed(text::check_device(), found))
 }
 
 fn of_model(info: &EngineInfo, looked: Result<Look, String>) -> wire::Finding {
@@ -541,22 +541,20 @@ mod tests {
     }
 
     #[test]
-    fn a_processor_that_draws_beside_a_card_is_told() {
+    fn the_device_of_a_ready_engine_is_named() {
         let ready = PaperEngine::new(Duration::ZERO).ready().borrow().clone();
         let EngineState::Ready(info) = &ready else { panic!("paper is always ready") };
         let on =
             |class: &str| EngineState::Ready(EngineInfo { class: class.into(), ..info.clone() });
-        let told = |engine: EngineState, cards: usize| {
-            device(&[engine], cards).map(|told| (told.level(), told.found, told.fix.is_empty()))
+        let told = |engine: EngineState| {
+            device(&[engine]).map(|told| (told.level(), told.found, told.fix.is_empty()))
         };
         let (cpu, cuda) = ("1+burn/flex-f32/x86_64-v4/ab", "1+burn/cuda-bf16/NVIDIA-H200/cd");
         let well = |found: &str| Some((Level::Ok, found.to_owned(), true));
-        assert_eq!(told(on(cuda), 8), well("NVIDIA-H200"));
-        assert_eq!(told(on(cpu), 0), well("CPU: x86_64-v4"));
-        let idle = "CPU, although this machine has GPUs (2)".to_owned();
-        assert_eq!(told(on(cpu), 2), Some((Level::Warn, idle, false)));
-        assert_eq!(told(ready.clone(), 2), None, "paper is no device");
-        assert_eq!(told(EngineState::Unfit("no memory".to_owned()), 2), None);
+        assert_eq!(told(on(cuda)), well("NVIDIA-H200"));
+        assert_eq!(told(on(cpu)), well("CPU: x86_64-v4"));
+        assert_eq!(told(ready.clone()), None, "paper is no device");
+        assert_eq!(told(EngineState::Unfit("no memory".to_owned())), None);
     }
 
     #[test]

@@ -13,7 +13,7 @@ mod relay;
 mod workers;
 
 use crate::cluster_time::{ClusterTime, millis, signed};
-use atelier_engine::port::Vitals;
+use atelier_engine::port::{CpuFallback, Vitals};
 use atelier_ports::RaftStatus;
 use atelier_state::LogIndex;
 use atelier_state::job::{JobId, Phase};
@@ -74,6 +74,7 @@ struct Heard {
     // What its wall clock said when the leader's monotonic one stood at zero, in milliseconds.
     clock_ms: Option<i64>,
     vitals: Vitals,
+    cpu_fallback: Option<Arc<CpuFallback>>,
 }
 
 impl Liveness {
@@ -111,6 +112,10 @@ impl Liveness {
 
     /// Notes a sign of life. One of an older process than the newest heard is ignored.
     pub fn beat(&mut self, now: Duration, beat: Beat) {
+        self.beat_with(now, beat, None);
+    }
+
+    fn beat_with(&mut self, now: Duration, beat: Beat, cpu_fallback: Option<CpuFallback>) {
         if self.led_since.is_none() {
             return;
         }
@@ -128,7 +133,9 @@ impl Liveness {
         let (incarnation, features) = (beat.incarnation, beat.features);
         let clock_ms = (beat.wall_ms > 0).then(|| signed(beat.wall_ms).saturating_sub(millis(now)));
         let vitals = beat.vitals;
-        let heard = Heard { incarnation, at: now, running, features, clock_ms, vitals };
+        let cpu_fallback = cpu_fallback.map(Arc::new);
+        let heard =
+            Heard { incarnation, at: now, running, features, clock_ms, vitals, cpu_fallback };
         self.heard.insert(beat.node, heard);
         assert!(self.heard.len() <= limits::NODES_MAX);
     }
@@ -230,6 +237,12 @@ impl Liveness {
         heard.map_or_else(Vitals::default, |heard| heard.vitals)
     }
 
+    /// Returns the fallback to the CPU that a live node reported with its last heartbeat.
+    pub fn cpu_fallback(&self, now: Duration, node: NodeId) -> Option<CpuFallback> {
+        let heard = self.last_heard(node).filter(|_| self.is_alive(now, node))?;
+        heard.cpu_fallback.as_deref().cloned()
+    }
+
     /// Names the nodes of the roster whose registered process is alive and, for a worker, attached:
     /// those that may be given work.
     pub fn alive(&self, now: Duration, state: &State) -> BTreeSet<NodeId> {
@@ -304,12 +317,17 @@ impl LivenessTable {
 
     /// Notes a sign of life, and wakes the leader's loop when the node was not alive before.
     pub fn beat(&self, now: Duration, beat: Beat) {
+        self.beat_with(now, beat, None);
+    }
+
+    /// As [`LivenessTable::beat`], with the fallback that the node's engine reports.
+    pub(crate) fn beat_with(&self, now: Duration, beat: Beat, cpu_fallback: Option<CpuFallback>) {
         let mut liveness = self.lock();
         let node = beat.node;
         let process =
             |liveness: &Liveness| liveness.heard.get(&node).map(|heard| heard.incarnation);
         let before = (liveness.is_alive(now, node), process(&liveness));
-        liveness.beat(now, beat);
+        liveness.beat_with(now, beat, cpu_fallback);
         let after = (liveness.is_alive(now, node), process(&liveness));
         drop(liveness);
         if before != after {

@@ -193,6 +193,7 @@ impl PeerService {
                 false => liveness.features(now, node).unwrap_or(0),
             },
             vitals: vitals_to_wire(liveness.vitals(now, node)),
+            cpu_fallback: liveness.cpu_fallback(now, node),
             ..PeerLiveness::default()
         };
         let peer = |node| match state.admission(node) {
@@ -265,7 +266,8 @@ impl Peer for PeerService {
         // First, so that no heartbeat is confirmed which came before the table was ready.
         let applied = liveness.applied_as_leader(&status);
         let (node, workers) = (NodeId(request.node), std::mem::take(&mut request.workers));
-        liveness.beat(clock.now(), read_beat(request)?);
+        let cpu_fallback = request.cpu_fallback.take();
+        liveness.beat_with(clock.now(), read_beat(request)?, cpu_fallback);
         liveness.hear_workers(clock.now(), node, workers);
         let knows = liveness.time().is_agreed();
         let unresponsive = liveness.unresponsive(clock.now(), &status);

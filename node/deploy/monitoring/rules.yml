@@ -203,6 +203,14 @@ groups:
           summary: 'An engine of an ephemeral worker could not start within the last 15 minutes'
           action: '`atelier doctor` names the host and the error while the worker runs; afterwards its log has them. Check the GPU, driver and flags of the rented machines.'
 
+      - alert: AtelierCpuFallback
+        expr: sum by (job) (atelier_engine_cpu_fallback + atelier_attached_cpu_fallbacks) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $value }} nodes or workers compute on the CPU because their GPU is unusable'
+          action: '`atelier doctor` names them, with the cause and the remedy. Apply it and restart them; `atelier member drain ID` keeps jobs away until then. If the CPU is intended, start them with `--backend cpu`.'
+
       - alert: AtelierWorkersUnusable
         expr: max by (job) (atelier_unusable_workers) > 0
         for: 30m

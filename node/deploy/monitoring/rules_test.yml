@@ -464,6 +464,22 @@ tests:
         exp_samples: [{labels: '{job="atelier"}', value: 120}]
       - {expr: 'ALERTS{alertname="AtelierWorkerUnfit"}', eval_time: 26m, exp_samples: []}
 
+  - name: nodes and workers on the CPU beside a GPU are one alert, which ends with the last of them
+    interval: 1m
+    input_series:
+      - {series: 'atelier_engine_cpu_fallback{job="atelier", instance="a"}', values: '1x7 0x12'}
+      - {series: 'atelier_attached_cpu_fallbacks{job="atelier", instance="a"}', values: '0x20'}
+      - {series: 'atelier_engine_cpu_fallback{job="atelier", instance="b"}', values: '0x20'}
+      - {series: 'atelier_attached_cpu_fallbacks{job="atelier", instance="b"}', values: '0x6 2x7 0x5'}
+    promql_expr_test:
+      - expr: 'count by (job) (ALERTS{alertname="AtelierCpuFallback", alertstate="firing"})'
+        eval_time: 6m
+        exp_samples: [{labels: '{job="atelier"}', value: 1}]
+      - expr: 'count by (job) (ALERTS{alertname="AtelierCpuFallback", alertstate="firing"})'
+        eval_time: 10m
+        exp_samples: [{labels: '{job="atelier"}', value: 1}]
+      - {expr: 'ALERTS{alertname="AtelierCpuFallback"}', eval_time: 17m, exp_samples: []}
+
   - name: voters without engines alert for workers that are hot, unusable, restart or differ
     interval: 1m
     input_series:

@@ -126,6 +126,11 @@ pub trait Engine: Send + Sync + 'static {
         None
     }
 
+    /// Returns why a ready engine computes on the CPU, although it may use a GPU.
+    fn cpu_fallback(&self) -> Option<CpuFallback> {
+        None
+    }
+
     /// Ends the current model and starts to load a stored version. Work in progress ends with
     /// [`EngineError::Stopped`].
     ///
@@ -168,6 +173,7 @@ pub struct Vitals {
 
 #[doc(hidden)]
 pub use crate::legacy::{DrawRequest, Picture, Pictures};
+pub use atelier_proto::client::v1::CpuFallback;
 pub use atelier_proto::engine::v1::ControlNetCapacity;
 
 /// One piece of work.

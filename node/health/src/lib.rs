@@ -13,6 +13,7 @@
 mod access;
 mod clocks;
 pub mod copies;
+pub mod cpu_fallback;
 mod facts;
 mod finding;
 #[cfg(test)]

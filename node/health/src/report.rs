@@ -3,8 +3,8 @@
 use crate::facts::Roles;
 use crate::quorum::Electorate;
 use crate::{
-    Facts, access, fleet, layout, models, pools, queue, region_names, regions, text, visits,
-    warning, workers,
+    Facts, access, cpu_fallback, fleet, layout, models, pools, queue, region_names, regions, text,
+    visits, warning, workers,
 };
 use atelier_proto::client::v1::{Finding, Member};
 
@@ -40,6 +40,8 @@ pub fn judge(facts: &Facts) -> Vec<(Option<u64>, Finding)> {
     // Without a leader it is not known which workers are alive.
     if has_leader {
         cluster.extend(fleet::summary(facts).into_iter().chain(workers::check(facts)));
+        // A permanent node reports its own fallback, which needs no leader.
+        cluster.extend(cpu_fallback::of_members(members.iter().filter(|it| it.is_ephemeral())));
         cluster.extend(pools::check(facts));
     }
     cluster.extend(facts.copies.iter().cloned());

@@ -2,8 +2,8 @@
 
 use super::metrics::Metrics;
 use atelier_engine::port::{
-    ControlNetCapacity, ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent, EngineState,
-    EngineStep, Output, StoredVersion, TOKENS_STAGE, Vitals, Work, WorkError,
+    ControlNetCapacity, CpuFallback, ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent,
+    EngineState, EngineStep, Output, StoredVersion, TOKENS_STAGE, Vitals, Work, WorkError,
 };
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::{Batch, Clock, Store, StoreError, Tree};
@@ -104,6 +104,10 @@ impl Engine for MeteredEngine {
 
     fn vitals(&self) -> Vitals {
         self.inner.vitals()
+    }
+
+    fn cpu_fallback(&self) -> Option<CpuFallback> {
+        self.inner.cpu_fallback()
     }
 
     fn load(&self, version: StoredVersion) -> BoxFuture<'_, ()> {

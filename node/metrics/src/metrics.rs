@@ -105,6 +105,7 @@ struct Scraped {
     inventory: inventory::Inventory,
     ready: Gauge,
     engine_state: Family<Engine, Gauge>,
+    cpu_fallback: Gauge,
     model: Family<Model, Gauge>,
     disk_free: Gauge,
     disk_size: Gauge,
@@ -334,6 +335,8 @@ impl Metrics {
         registry.register("ready", "1 while this node is ready", scraped.ready.clone());
         let help = "Engines on this node, by state; none is 1 on a node without an engine";
         registry.register("engine_state", help, scraped.engine_state.clone());
+        let help = "1 while an engine of this node computes on the CPU because its GPU is unusable";
+        registry.register("engine_cpu_fallback", help, scraped.cpu_fallback.clone());
         let help = "Times that a ready engine failed on this node or on its workers";
         registry.register("engine_restarts", help, self.engine_restarts.clone());
         let help = "1 for each model, version and determinism class loaded on this node";
@@ -495,6 +498,11 @@ impl Metrics {
         let lost = pairs.filter(|(before, now)| is_ready(before) && !is_ready(now)).count();
         self.engine_restarts.inc_by(lost as u64);
         cursor.engines = engines;
+    }
+
+    /// Notes whether an engine computes on the CPU because its GPU is unusable.
+    pub fn set_cpu_fallback(&self, has_fallen_back: bool) {
+        self.scraped.cpu_fallback.set(has_fallen_back.into());
     }
 
     /// Begins to count the jobs that end, behind those of an entry; a repeat does nothing. Call it once

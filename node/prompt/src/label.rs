@@ -4,6 +4,8 @@
 pub const DISTILLED: &str = "z-image-turbo";
 /// The family that uses guidance.
 pub const BASE: &str = "z-image";
+/// The label of the bundled toy model, which has the family of a real one.
+pub const TOY: &str = "z-image-turbo@b26eaae01a47";
 /// The steps that Z-Image-Turbo was distilled to.
 pub const STEPS_DISTILLED: u32 = 8;
 /// The most steps that are recommended for Z-Image.

@@ -9,6 +9,16 @@ use crate::support::{self, free_ports, get};
 const PATIENCE: Duration = Duration::from_secs(30);
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/nvml.c");
 
+/// Builds the stand-in, and returns its folder.
+pub(crate) fn nvml() -> tempfile::TempDir {
+    let libraries = tempfile::tempdir().unwrap();
+    let library = libraries.path().join("libnvidia-ml.so.1");
+    let mut compiler = Command::new("cc");
+    let compiled = compiler.args(["-shared", "-fPIC", "-w", "-o"]).arg(&library).arg(SOURCE);
+    assert!(compiled.status().unwrap().success(), "builds need cc too");
+    libraries
+}
+
 /// The lines that a peer's metrics have of cards.
 async fn told(libraries: &Path) -> Vec<String> {
     let (data, ports) = (tempfile::tempdir().unwrap(), free_ports(2));
@@ -39,11 +49,7 @@ async fn told(libraries: &Path) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cards_are_told_where_there_is_a_driver() {
-    let libraries = tempfile::tempdir().unwrap();
-    let library = libraries.path().join("libnvidia-ml.so.1");
-    let mut compiler = Command::new("cc");
-    let compiled = compiler.args(["-shared", "-fPIC", "-w", "-o"]).arg(&library).arg(SOURCE);
-    assert!(compiled.status().unwrap().success(), "builds need cc too");
+    let libraries = nvml();
     let expected = [
         "atelier_gpu_utilization_ratio{gpu=\"0\",uuid=\"GPU-7\"} 0.5",
         "atelier_gpu_memory_used_bytes{gpu=\"0\",uuid=\"GPU-7\"} 3145728",

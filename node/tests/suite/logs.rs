@@ -4,6 +4,7 @@ use crate::support::{Cluster, Setup, denoising, free_ports, picture, today, unti
 use atelier_client::{
     Author, Client, GenerateError, JobId, MemberUpdate, SettingChange, SettingValue, TrailRecord,
 };
+use atelier_testing::eventually;
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
@@ -153,4 +154,29 @@ fn standard_output_is_objects_alone_where_that_is_asked_for() {
     let serving = seen.iter().find(|line| line["message"] == "serving").expect("it serves");
     assert_eq!(serving["url"], format!("http://127.0.0.1:{}", ports[1]), "{seen:?}");
     assert!(seen.iter().all(|line| line["level"].is_string() && line["target"].is_string()));
+}
+
+#[test]
+fn the_level_warning_keeps_the_warnings_of_the_engine() {
+    let directory = tempfile::tempdir().unwrap();
+    let model = directory.path().join("model");
+    let copied = Command::new("cp").arg("-r").arg(Setup::default().model).arg(&model).status();
+    assert!(copied.unwrap().success());
+    let weights = model.join("vae/diffusion_pytorch_model.safetensors");
+    fs::copy(&weights, weights.with_extension("fp16.safetensors")).unwrap();
+
+    let cluster = Cluster::start(Setup { peers: 1, model, log: "warning", ..Setup::default() });
+
+    let line = eventually("the engine warns of the unused file", || {
+        cluster.log_of(1).lines().find(|line| line.contains("fp16")).map(str::to_owned)
+    });
+    assert_eq!(line.split_whitespace().nth(1), Some("WARN"), "{line}");
+    assert!(!cluster.log_of(1).contains("engine ready"));
+}
+
+#[test]
+fn the_toy_model_is_logged_as_a_toy() {
+    let cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
+
+    eventually("the toy is recognised by its label", || cluster.log_of(1).find("is the toy model"));
 }

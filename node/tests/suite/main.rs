@@ -13,6 +13,7 @@ mod builds;
 mod cancel;
 mod cards;
 mod clock;
+mod cpu_fallback;
 mod demo;
 mod deployed_workers;
 mod disk_failures;

@@ -10,7 +10,7 @@ use atelier_proto::worker_token::WorkerToken;
 use crate::support::{PATIENCE, today};
 
 /// A running worker, which is killed when dropped.
-struct Worker(Child);
+pub(crate) struct Worker(pub(crate) Child);
 
 impl Drop for Worker {
     fn drop(&mut self) {

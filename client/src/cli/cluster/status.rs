@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use atelier_client::{Error, NodeId, Status, Survey};
+use atelier_prompt::label::TOY;
 
 use super::status_table;
 use crate::cli::address::same;
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::connection::explain::{no_response, unformed};
+use crate::cli::cpu_fallback;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::model::{self, describe};
 use crate::cli::output::json::member::{Counts, MemberView, PeerView, StatusView, VotersView};
@@ -33,11 +35,13 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
         return Err(no_response(context, &survey).await);
     }
     let mut view = view(&survey);
-    let (models, regions, pools) = tokio::join!(
+    let (models, regions, pools, fallbacks) = tokio::join!(
         model::details(context, &survey),
         region::details(context, &survey),
-        pool::details(context, &survey)
+        pool::details(context, &survey),
+        cpu_fallback::details(context, &survey)
     );
+    let fallbacks = fallbacks.unwrap_or_default();
     let pools = pools.unwrap_or_default();
     view.pools = pools.iter().map(Into::into).collect();
     let (models, regions) = (models.unwrap_or_default(), regions.filter(|it| it.primary.is_some()));
@@ -51,6 +55,7 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
         exit => exit,
     };
     if context.output.is_json() {
+        view.warnings.extend(fallbacks);
         context.output.document(&Document::from(Body::Status(view)))?;
     } else {
         let silent: Vec<String> = view.peers.iter().filter_map(silence).collect();
@@ -60,6 +65,11 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
         let workers = workers.flatten().unwrap_or_default();
         let details = workers.lines().map(str::to_owned).chain(region_line).chain(rollout);
         print(context, &view, &silent, details.chain(pools.iter().map(pool::summary)))?;
+
+        // Not wrapped, because a remedy may be a command to copy.
+        for warning in fallbacks {
+            note(&format!("warning: {warning}"));
+        }
     }
     Ok(exit)
 }
@@ -190,6 +200,9 @@ fn print(
     }
     note(&arithmetic(view));
     details.for_each(|line| note(&line));
+    if view.peers.iter().any(|peer| peer.member.model.as_deref() == Some(TOY)) {
+        note(&format!("{TOY} is the toy model, which generates only simple icons"));
+    }
     for warning in &view.warnings {
         note(&format!("warning: {warning}"));
     }

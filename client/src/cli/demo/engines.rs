@@ -46,7 +46,7 @@ impl<'a> EngineWatch<'a> {
             if !is_waiting() {
                 continue;
             }
-            let findings = self.findings().await;
+            let findings = self.findings("engine").await;
             let at = |level| findings.iter().find(|(_, finding)| finding.level == level);
             if let Some((node, finding)) = at(FindingLevel::Fail) {
                 let what = format!("the engine of node {node} is {}", finding.found);
@@ -66,11 +66,20 @@ impl<'a> EngineWatch<'a> {
         }
     }
 
-    /// The `engine` finding of each node that responds.
-    async fn findings(&self) -> Vec<(NodeId, Finding)> {
+    /// Warns if the engines compute on the CPU beside a GPU. They share a machine, and so the cause.
+    pub(super) async fn warn_of_cpu_fallback(&self, progress: &Progress) {
+        let findings = self.findings("device").await;
+        let fallback = findings.iter().find(|(_, finding)| finding.level == FindingLevel::Warn);
+        if let Some((_, Finding { found, fix, .. })) = fallback {
+            progress.remark(&format!("warning: generating on the {found}; {fix}"));
+        }
+    }
+
+    /// One check's finding of each node that responds.
+    async fn findings(&self, check: &str) -> Vec<(NodeId, Finding)> {
         let asked = self.clients.iter().map(|(node, client)| async move {
             let findings = client.examine().await.ok()?.findings;
-            Some((*node, findings.into_iter().find(|finding| finding.check == "engine")?))
+            Some((*node, findings.into_iter().find(|finding| finding.check == check)?))
         });
         join_all(asked).await.into_iter().flatten().collect()
     }

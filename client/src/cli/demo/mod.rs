@@ -176,6 +176,7 @@ async fn draw(
         let leader = able(&client, peers).await?;
         unfinished.set("the image was not generated");
         let start = started.elapsed();
+        engines.warn_of_cpu_fallback(&progress).await;
 
         let (request, flags) = request(args);
         let mut timeline = Timeline::new(Instant::now());

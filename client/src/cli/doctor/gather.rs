@@ -90,6 +90,7 @@ async fn members(survey: &Survey, client: &Client) -> Vec<wire::Member> {
     for member in &mut members {
         if let Some(reported) = reported.remove(&member.node) {
             (member.worker, member.celsius) = (reported.worker, reported.celsius);
+            member.cpu_fallback = reported.cpu_fallback;
         }
     }
     members

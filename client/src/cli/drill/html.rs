@@ -2,7 +2,7 @@
 
 use super::recording::{Outcome, Sample};
 use super::report::{Report, seconds};
-use crate::cli::output::text::named;
+use crate::cli::output::text::{named, with_toy_marked};
 
 /// The timeline's width, the space for its labels, and the height of a lane, in SVG units.
 const WIDTH: f64 = 980.0;
@@ -32,7 +32,8 @@ pub(super) fn page(report: &Report) -> String {
     let facts = table(&["Measure", "Found"], facts);
     let layout = setup.layout.iter().map(|node| {
         let (id, slots) = (node.node.to_string(), node.slots.to_string());
-        cells("td", &[&id, node.region.as_deref().unwrap_or("-"), node.role, &slots, &node.model])
+        let model = with_toy_marked(&node.model);
+        cells("td", &[&id, node.region.as_deref().unwrap_or("-"), node.role, &slots, &model])
     });
     let layout = table(&["Node", "Region", "Role", "Slots", "Model"], layout);
     let (class, verdict) = (class(report.passed), report.verdict());

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use super::format::Format;
 use super::json::{self, Document};
-use super::text::{ago, aligned, plain, plain_lines, rfc3339};
+use super::text::{ago, aligned, plain, plain_lines, rfc3339, with_toy_marked};
 use super::yaml;
 use crate::cli::failure::Failure;
 
@@ -54,8 +54,15 @@ impl Output {
         self.bytes(text.as_bytes())
     }
 
-    /// Prints a line, or several, on standard output.
+    /// Prints a line, or several, on standard output. A terminal shows the toy model as a toy.
     pub(crate) fn line(self, text: &str) -> Result<(), Failure> {
+        match self.terminal {
+            true => self.unmarked_line(&with_toy_marked(text)),
+            false => self.unmarked_line(text),
+        }
+    }
+
+    fn unmarked_line(self, text: &str) -> Result<(), Failure> {
         self.bytes(format!("{}\n", plain_lines(text)).as_bytes())
     }
 
@@ -97,6 +104,8 @@ impl Output {
             text.push('\n');
             return self.bytes(text.as_bytes());
         }
-        self.line(&aligned(header, rows))
+
+        let marked = |row: &Vec<String>| row.iter().map(|cell| with_toy_marked(cell)).collect();
+        self.unmarked_line(&aligned(header, &Vec::from_iter(rows.iter().map(marked))))
     }
 }

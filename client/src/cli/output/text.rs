@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
+use atelier_prompt::label::TOY;
 use comfy_table::{ContentArrangement, Table, presets};
 use time::{OffsetDateTime, PrimitiveDateTime};
 
@@ -48,6 +49,11 @@ pub(crate) fn plain_lines(text: &str) -> String {
 /// which reorder the rest of a line. Joiners and direction marks are part of ordinary text.
 fn is_control(letter: char) -> bool {
     letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Marks the toy model wherever a text has its label, which looks like that of a real model.
+pub(crate) fn with_toy_marked(text: &str) -> String {
+    text.replace(TOY, &format!("{TOY} [toy]"))
 }
 
 /// A time that passed, in its largest unit.

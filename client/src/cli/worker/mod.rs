@@ -8,6 +8,7 @@ use atelier_client::EphemeralWorker;
 
 use crate::cli::connection::context::Context;
 use crate::cli::connection::reader::Reader;
+use crate::cli::cpu_fallback;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::Body;
 use crate::cli::output::json::fleet::WorkerView;
@@ -40,12 +41,19 @@ async fn list(context: &Context, reader: Reader) -> Result<Exit, Failure> {
         true => "no ephemeral worker has joined; see `atelier worker token --help`".to_owned(),
         false => summary::line(&members),
     });
+
+    if workers.iter().any(|worker| worker.cpu_fallback.is_some()) {
+        for warning in cpu_fallback::warnings(&reader.client).await.unwrap_or_default() {
+            note(&format!("warning: {warning}"));
+        }
+    }
     reader.told();
     Ok(Exit::Ok)
 }
 
 fn row(worker: &EphemeralWorker) -> Vec<String> {
     let member = &worker.member;
+    let fallback = worker.cpu_fallback.as_ref().map(|_| "computes on the CPU");
     vec![
         member.node.to_string(),
         worker.host.clone(),
@@ -57,6 +65,6 @@ fn row(worker: &EphemeralWorker) -> Vec<String> {
         dash(worker.gpu.as_ref()),
         dash(worker.celsius.map(|celsius| format!("{celsius} °C"))),
         format!("{}/{}", member.leases, member.slots),
-        dash(worker.fault.as_ref()),
+        dash(worker.fault.as_deref().or(fallback)),
     ]
 }

@@ -85,6 +85,11 @@ pub(crate) fn confine_status(state: &State, tenant: &str, status: &mut wire::Sta
 pub(crate) fn confine_members(state: &State, tenant: &str, members: &mut [wire::Member]) {
     for member in members {
         member.worker = None;
+        if let Some(fallback) = &mut member.cpu_fallback {
+            // It may name paths of the machine.
+            fallback.message.clear();
+        }
+
         let jobs = state.leases_of(NodeId(member.node));
         let jobs = jobs.filter_map(|(job, _)| state.job(job));
         member.leases = jobs.filter(|job| *job.submit.tenant == *tenant).count() as u32;

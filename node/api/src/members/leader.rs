@@ -151,8 +151,15 @@ impl Leader {
                 true => self.liveness.own_features(),
                 false => liveness.features(now, *node).unwrap_or(0),
             };
-            let vitals = liveness.vitals(now, *node);
-            (*node, MemberLiveness { alive, matched, features, vitals, ..Default::default() })
+            let opinion = MemberLiveness {
+                alive,
+                matched,
+                features,
+                vitals: liveness.vitals(now, *node),
+                cpu_fallback: liveness.cpu_fallback(now, *node),
+                ..Default::default()
+            };
+            (*node, opinion)
         };
         let opinions = roster.ids(&status, &state).iter().map(opinion).collect();
         Ok(LeaderReport { read_index, opinions })
@@ -282,10 +289,16 @@ impl Leader {
 }
 
 fn opinion_of(peer: wire::PeerLiveness) -> (NodeId, MemberLiveness) {
-    let wire::PeerLiveness { node, alive, matched_index, features, vitals, worker, attached_to } =
-        peer;
-    let (matched, vitals) = (matched_index, vitals_from_wire(vitals));
-    (NodeId(node), MemberLiveness { alive, matched, features, vitals, worker, attached_to })
+    let opinion = MemberLiveness {
+        alive: peer.alive,
+        matched: peer.matched_index,
+        features: peer.features,
+        vitals: vitals_from_wire(peer.vitals),
+        cpu_fallback: peer.cpu_fallback,
+        worker: peer.worker,
+        attached_to: peer.attached_to,
+    };
+    (NodeId(peer.node), opinion)
 }
 
 fn bounded<T>(message: T) -> Request<T> {

@@ -131,6 +131,27 @@ async fn a_worker_is_listed_as_a_learner_with_its_report() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_tenant_learns_the_cause_of_a_cpu_fallback_but_not_its_message() {
+    let (world, NodeId(node)) = with_worker().await;
+    let message = "/home/ada/cuda is too old".to_owned();
+    let fallback = wire::CpuFallback { cause: "libraries".to_owned(), message, gpus: 1 };
+    let status = Some(WorkerStatus { cpu_fallback: Some(fallback.clone()), ..Default::default() });
+    let heartbeat = RelayedHeartbeat { node, incarnation: 1, status, ..Default::default() };
+
+    let liveness = &world.gateway.parts.leader.liveness;
+    let now = world.gateway.clock().now();
+    liveness.lead(now, LogIndex(0));
+    liveness.hear_workers(now, NodeId(1), vec![heartbeat]);
+
+    assert_eq!(members(&world, &context()).await[1].cpu_fallback, Some(fallback.clone()));
+    let confined = members(&world, &keyed(Role::Generate, "shop")).await.remove(1);
+    assert_eq!(
+        confined.cpu_fallback,
+        Some(wire::CpuFallback { message: String::new(), ..fallback })
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_worker_is_drained_and_removed_but_gets_no_part_in_raft() {
     let (world, NodeId(node)) = with_worker().await;
     let (gateway, context) = (&world.gateway, &context());

@@ -19,7 +19,7 @@ const HEARD_MAX: usize = 2 * WORKERS_MAX;
 #[derive(Clone, Debug)]
 pub(super) struct Worker {
     pub(super) heard: Heard,
-    // Without the vitals.
+    // Without the vitals and the CPU fallback.
     status: Arc<WorkerStatus>,
     attached_to: NodeId,
     pub(super) detached_at: Option<Duration>,
@@ -59,6 +59,7 @@ impl Liveness {
             matched_index: 0,
             features: worker.heard.features,
             vitals: vitals_to_wire(worker.heard.vitals),
+            cpu_fallback: self.cpu_fallback(now, id),
             worker: Some(WorkerStatus::clone(&worker.status)),
             attached_to: if worker.detached_at.is_some() { 0 } else { worker.attached_to.0 },
         }
@@ -122,7 +123,9 @@ impl Worker {
         let running = Arc::new(running.iter().take(BEAT_LEASES_MAX).filter_map(lease).collect());
         let mut status = status.unwrap_or_default();
         let vitals = vitals_from_wire(status.vitals.take());
-        let heard = Heard { incarnation, at, running, features, clock_ms: None, vitals };
+        let cpu_fallback = status.cpu_fallback.take().map(Arc::new);
+        let heard =
+            Heard { incarnation, at, running, features, clock_ms: None, vitals, cpu_fallback };
         Worker { heard, status: Arc::new(status), attached_to, detached_at: None }
     }
 }

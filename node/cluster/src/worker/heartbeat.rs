@@ -97,13 +97,14 @@ async fn beat(
     };
     let Signs { incarnation, running } = signs;
     let vitals = parts.engine.as_ref().map(|engine| engine.vitals()).unwrap_or_default();
+    let cpu_fallback = parts.engine.as_ref().and_then(|engine| engine.cpu_fallback());
     let Some(address) = leader else {
         let (node, wall_ms) = (settings.node, parts.clock.own_wall_ms());
         let features = parts.liveness.own_features();
         let beat = Beat { node, incarnation, running, features, wall_ms, vitals };
         let (now, status) = (parts.clock.now(), parts.log.status().borrow().clone());
         let applied = parts.liveness.applied_as_leader(&status);
-        parts.liveness.beat(now, beat);
+        parts.liveness.beat_with(now, beat, cpu_fallback);
         parts.liveness.hear_workers(now, node, workers);
         report_unresponsive(parts, &parts.liveness.unresponsive(now, &status));
         return confirm(parts, now, applied);
@@ -123,6 +124,7 @@ async fn beat(
         running: running.collect(),
         wall_ms: parts.clock.own_wall_ms(),
         vitals: vitals_to_wire(vitals),
+        cpu_fallback,
         workers,
     };
     let asked = parts.clock.now();

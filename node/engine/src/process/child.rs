@@ -4,12 +4,12 @@
 //! request runs at a time, beside the encoding of the last: one more waits in the queue, and others
 //! wait for the queue.
 
-use super::keeper::{Keeper, LOADING, Load};
+use super::keeper::{Device, Keeper, LOADING, Load};
 use super::resource_usage;
 use super::work::Queued;
 use crate::port::{
-    ControlNetCapacity, Engine, EngineError, EngineEvent, EngineState, Output, StoredVersion,
-    Vitals, Work, WorkError,
+    ControlNetCapacity, CpuFallback, Engine, EngineError, EngineEvent, EngineState, Output,
+    StoredVersion, Vitals, Work, WorkError,
 };
 use crate::text_to_image::{JobSpec, check_limits};
 use atelier_state::registry::Manifest;
@@ -102,7 +102,7 @@ pub struct ChildEngine {
     state: watch::Receiver<EngineState>,
     /// Of the newest child; 0 before the first.
     pid: Arc<AtomicU32>,
-    capacity: watch::Receiver<Option<ControlNetCapacity>>,
+    device: watch::Receiver<Device>,
 }
 
 impl ChildEngine {
@@ -119,7 +119,7 @@ impl ChildEngine {
         let pid = Arc::<AtomicU32>::default();
         let (loads, requested) = mpsc::channel(1);
         let has_configured_model = settings.has_configured_model;
-        let (reported, capacity) = watch::channel(None);
+        let (reported, device) = watch::channel(Device::default());
         let engine = ChildEngine {
             works,
             plans,
@@ -127,11 +127,11 @@ impl ChildEngine {
             has_configured_model,
             state,
             pid: pid.clone(),
-            capacity,
+            device,
         };
-        let (state, capacity) = (state_writer, reported);
+        let (state, device) = (state_writer, reported);
         let keeper =
-            Keeper { command, settings, waiting, upcoming, state, pid, capacity, stored: None };
+            Keeper { command, settings, waiting, upcoming, state, pid, device, stored: None };
         let task = tokio::spawn(keeper.run(requested, shutdown).in_current_span());
         (Arc::new(engine), task)
     }
@@ -218,7 +218,12 @@ impl Engine for ChildEngine {
 
     fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
         let is_ready = matches!(*self.state.borrow(), EngineState::Ready(_));
-        self.capacity.borrow().filter(|_| is_ready)
+        self.device.borrow().capacity.filter(|_| is_ready)
+    }
+
+    fn cpu_fallback(&self) -> Option<CpuFallback> {
+        let is_ready = matches!(*self.state.borrow(), EngineState::Ready(_));
+        self.device.borrow().cpu_fallback.clone().filter(|_| is_ready)
     }
 
     fn load(&self, version: StoredVersion) -> BoxFuture<'_, ()> {

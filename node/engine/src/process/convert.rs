@@ -27,6 +27,7 @@ pub(super) fn ready_to_wire(info: &EngineInfo, self_test: Duration) -> wire::Rea
         family: manifest.map_or("", Manifest::family).to_owned(),
         manifest: entries.collect(),
         controlnet_capacity: None,
+        cpu_fallback: None,
         reads_job: true,
     }
 }

@@ -4,7 +4,7 @@ use super::child::{ChildCommand, ChildSettings};
 use super::convert::ready_from_wire;
 use super::pipes::{Crash, Process};
 use super::work::{Answer, Carrier, Queued};
-use crate::port::{EngineError, EngineInfo, EngineState, StoredVersion};
+use crate::port::{CpuFallback, EngineError, EngineInfo, EngineState, StoredVersion};
 use crate::text_to_image::JobSpec;
 use atelier_proto::engine::v1::{self as wire, engine_reply::Reply};
 use atelier_state::registry::Manifest;
@@ -33,6 +33,13 @@ pub(super) struct Load {
     pub(super) _accepted: oneshot::Sender<()>,
 }
 
+/// What the last child that became ready reported about its device.
+#[derive(Debug, Default)]
+pub(super) struct Device {
+    pub(super) capacity: Option<wire::ControlNetCapacity>,
+    pub(super) cpu_fallback: Option<CpuFallback>,
+}
+
 /// The event loop of one engine.
 pub(super) struct Keeper {
     pub(super) command: ChildCommand,
@@ -42,7 +49,7 @@ pub(super) struct Keeper {
     pub(super) upcoming: mpsc::Receiver<JobSpec>,
     pub(super) state: watch::Sender<EngineState>,
     pub(super) pid: Arc<AtomicU32>,
-    pub(super) capacity: watch::Sender<Option<wire::ControlNetCapacity>>,
+    pub(super) device: watch::Sender<Device>,
     /// Replaces the configured model.
     pub(super) stored: Option<StoredVersion>,
 }
@@ -255,7 +262,10 @@ impl Keeper {
                 }
                 Reply::Ready(ready) => {
                     let self_test = Duration::from_micros(ready.self_test_us);
-                    self.capacity.send_replace(ready.controlnet_capacity);
+                    self.device.send_replace(Device {
+                        capacity: ready.controlnet_capacity,
+                        cpu_fallback: ready.cpu_fallback.clone(),
+                    });
                     let info = ready_from_wire(ready, self.stored.is_some());
                     let info = info.map_err(|error| Crash::new(error.to_string()))?;
                     return Ok((info, self_test));

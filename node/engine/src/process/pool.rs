@@ -8,8 +8,8 @@ use super::resource_usage;
 use crate::gpu::Cards;
 use crate::pool::PoolRole;
 use crate::port::{
-    ControlNetCapacity, ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent, EngineState, Output,
-    StoredVersion, Vitals, Work, WorkError,
+    ControlNetCapacity, CpuFallback, ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent,
+    EngineState, Output, StoredVersion, Vitals, Work, WorkError,
 };
 use crate::text_to_image::JobSpec;
 use atelier_state::blame::Cause;
@@ -213,6 +213,10 @@ impl Engine for Fleet {
         let fit = self.engines.iter().filter(is_fit);
         let all: Option<Vec<_>> = fit.map(|it| it.controlnet_capacity()).collect();
         all?.into_iter().max_by_key(|capacity| capacity.available_bytes)
+    }
+
+    fn cpu_fallback(&self) -> Option<CpuFallback> {
+        self.engines.iter().find_map(|engine| engine.cpu_fallback())
     }
 
     fn load(&self, version: StoredVersion) -> BoxFuture<'_, ()> {

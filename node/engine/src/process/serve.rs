@@ -11,7 +11,9 @@ use super::convert::ready_to_wire;
 use super::frame::{FrameError, read_frame, write_frame};
 use super::order::Order;
 use super::order_error::OrderError;
-use crate::port::{ControlNetCapacity, EngineInfo, EngineStep, Output, Point, Preview, StageTimes};
+use crate::port::{
+    ControlNetCapacity, CpuFallback, EngineInfo, EngineStep, Output, Point, Preview, StageTimes,
+};
 use crate::text_to_image::JobSpec;
 use atelier_proto::engine::v1::{
     self as wire, EngineReply, EngineRequest, engine_reply::Reply, engine_request::Request,
@@ -87,13 +89,20 @@ pub struct EngineServer<W: Write> {
     answers: W,
     self_test: Duration,
     capacity: Option<ControlNetCapacity>,
+    cpu_fallback: Option<CpuFallback>,
     plans: Option<mpsc::SyncSender<wire::Job>>,
 }
 
 impl<W: Write> EngineServer<W> {
     /// Takes the process's standard output. Nothing else may write there.
     pub fn new(answers: W) -> EngineServer<W> {
-        EngineServer { answers, self_test: Duration::ZERO, capacity: None, plans: None }
+        EngineServer {
+            answers,
+            self_test: Duration::ZERO,
+            capacity: None,
+            cpu_fallback: None,
+            plans: None,
+        }
     }
 
     /// Tells how far the model is read.
@@ -113,6 +122,11 @@ impl<W: Write> EngineServer<W> {
     /// Notes the memory that is left for ControlNets, so that nodes can refuse one that cannot fit.
     pub fn has_capacity(&mut self, capacity: ControlNetCapacity) {
         self.capacity = Some(capacity);
+    }
+
+    /// Notes that the engine computes on the CPU beside a GPU, so that the node can report it.
+    pub fn fell_back(&mut self, fallback: CpuFallback) {
+        self.cpu_fallback = Some(fallback);
     }
 
     /// Calls `plan` on a thread of its own for jobs that may follow. Their files are not there yet.
@@ -188,7 +202,11 @@ impl<W: Write> EngineServer<W> {
         ready: &EngineInfo,
     ) -> Result<(Answers<W>, Requests), FrameError> {
         let ready = ready_to_wire(ready, self.self_test);
-        let ready = wire::Ready { controlnet_capacity: self.capacity, ..ready };
+        let ready = wire::Ready {
+            controlnet_capacity: self.capacity,
+            cpu_fallback: self.cpu_fallback,
+            ..ready
+        };
         answer(&mut self.answers, Reply::Ready(ready))?;
         let halt = Arc::new(Halt::default());
         let (orders, waiting) = mpsc::sync_channel(WORKS_WAITING_MAX);

@@ -106,6 +106,7 @@ pub(super) fn status(remote: &Remote) -> WorkerStatus {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         vitals: remote.engine.as_ref().and_then(|engine| vitals_to_wire(engine.vitals())),
         unfit_engines: errors.len() as u32,
+        cpu_fallback: remote.engine.as_ref().and_then(|engine| engine.cpu_fallback()),
     }
 }
 

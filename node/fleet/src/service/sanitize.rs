@@ -11,6 +11,8 @@ use tonic::Status;
 
 /// Bytes of each text of a worker's status.
 const STATUS_BYTES_MAX: usize = 256;
+/// Bytes of the message of a CPU fallback, whose remedy may be a long command.
+const FALLBACK_BYTES_MAX: usize = 1_024;
 /// Bytes of the name of a stage.
 const STAGE_BYTES_MAX: usize = 32;
 /// The same for a workflow, whose stages are the ids of its nodes.
@@ -57,6 +59,10 @@ pub(super) fn heartbeat(heartbeat: &mut pb::WorkerHeartbeat) -> Result<(), Statu
         for field in [&mut status.detail, &mut status.gpu, &mut status.version] {
             *field = text(field, STATUS_BYTES_MAX);
         }
+        if let Some(fallback) = &mut status.cpu_fallback {
+            fallback.cause = text(&fallback.cause, STATUS_BYTES_MAX);
+            fallback.message = text(&fallback.message, FALLBACK_BYTES_MAX);
+        }
         status.engine = status.engine.min(UNFIT);
         status.unfit_engines = status.unfit_engines.min(SLOTS_MAX);
     }
@@ -88,15 +94,20 @@ pub(super) fn step(step: &pb::ProgressReply, is_workflow: bool) -> EngineStep {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use atelier_proto::client::v1::CpuFallback;
 
     #[test]
     fn a_heartbeat_is_bounded() {
         let gpu = format!("\x1b[2J{}", "é".repeat(500));
-        let status = Some(pb::WorkerStatus { gpu, engine: 99, ..Default::default() });
+        let cpu_fallback =
+            Some(CpuFallback { cause: gpu.clone(), message: "\n".repeat(2_000), gpus: 1 });
+        let status = Some(pb::WorkerStatus { gpu, cpu_fallback, engine: 99, ..Default::default() });
         let finished = vec![pb::AttemptTimes { images: u32::MAX, ..Default::default() }];
         let mut sent = pb::WorkerHeartbeat { status, finished, ..Default::default() };
         heartbeat(&mut sent).expect("it is corrected");
         let status = sent.status.clone().expect("a status");
+        let fallback = status.cpu_fallback.expect("it is kept");
+        assert_eq!((&fallback.cause, fallback.message), (&status.gpu, " ".repeat(1_024)));
         assert_eq!((status.gpu, status.engine), (format!(" [2J{}", "é".repeat(126)), UNFIT));
         assert_eq!(sent.finished[0].images, IMAGES_MAX);
         sent.running = vec![pb::RunningLease::default(); LIST_MAX + 1];

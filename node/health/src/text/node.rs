@@ -189,9 +189,16 @@ message_catalog! {
     pub device_gpu(kinds) = "{kinds}";
     pub device_cpu(kinds) = "CPU: {kinds}";
     pub device_gpus_unused(count) = "CPU, although this machine has GPUs ({count})";
+    pub workers_on_cpu(count) = "workers that compute on the CPU beside a GPU: {count}";
+    pub gpu_needs_cuda_build() = "this build of atelierd has no CUDA support";
+    pub gpu_driver_unusable() = "the NVIDIA driver is missing, too old or not working";
+    pub gpu_too_old() = "the GPU is too old";
+    pub gpu_libraries_unusable() = "no suitable CUDA libraries were found";
+    pub gpu_failed() = "the GPU could not be started";
     pub fix_use_gpu() =
-        "use a build with CUDA, and set engine.devices and engine.backend to auto; if they are, \
-         the node's log says why a GPU is unusable";
+        "correct the cause, which is also in the log, and restart atelierd, or choose the CPU \
+         with `--backend cpu`";
+    pub fix_reported_by(node, remedy) = "node {node} reports: {remedy}";
 
     // The model's files.
     pub model_loaded(model) = "{model}";

@@ -4,13 +4,12 @@
 use super::{Metrics, Observed};
 
 /// The beginnings of the families that describe a process, its machine and its engines.
-const FAMILIES: [&str; 16] = [
+const FAMILIES: [&str; 15] = [
     "batch_size",
     "build",
     "certificate_expiry",
     "disk_",
-    "engine_restarts",
-    "engine_state",
+    "engine_",
     "gpu_",
     "image_pixels",
     "images",

@@ -30,6 +30,7 @@ pub(super) struct Workers {
     source: OnceLock<(Arc<LivenessTable>, Arc<dyn Clock>)>,
     by_engine: Family<[(&'static str, &'static str); 1], Gauge>,
     by_model: Family<[(&'static str, String); 1], Gauge>,
+    cpu_fallbacks: Gauge,
     hottest: OptionalGauge,
     memory_used: OptionalGauge,
     memory_total: OptionalGauge,
@@ -41,6 +42,8 @@ impl Workers {
         registry.register("attached_workers", help, self.by_engine.clone());
         let help = "Attached workers by model version; other stands for all unregistered versions";
         registry.register("attached_worker_models", help, self.by_model.clone());
+        let help = "Attached workers that compute on the CPU because their GPU is unusable";
+        registry.register("attached_cpu_fallbacks", help, self.cpu_fallbacks.clone());
         let (help, gauge) = ("Hottest GPU of the attached workers", self.hottest.clone());
         registry.register_with_unit("attached_gpu_temperature_max", help, Unit::Celsius, gauge);
         let (help, gauge) = ("GPU memory in use on the attached workers", self.memory_used.clone());
@@ -66,6 +69,10 @@ impl Workers {
             let count = attached.iter().filter(|(_, status)| engine_state(status) == name).count();
             self.by_engine.get_or_create(&[("engine", name)]).set(count as i64);
         }
+
+        let on_cpu = attached.iter().filter(|(_, status)| status.cpu_fallback.is_some());
+        self.cpu_fallbacks.set(on_cpu.count() as i64);
+
         self.by_model.clear();
         let nodes = attached.iter().filter_map(|(id, _)| state.node(*id));
         for node in nodes.filter(|node| node.slots > 0 && node.serves.is_none()) {

@@ -75,6 +75,7 @@ impl Observer {
             self.metrics.led_by(self.readiness.health.raft.borrow().leader);
             if let Some(engine) = &self.engine {
                 self.metrics.engines_are(engine.engines());
+                self.metrics.set_cpu_fallback(engine.cpu_fallback().is_some());
             }
             tokio::select! {
                 () = stop.cancelled() => return,

@@ -178,6 +178,7 @@ impl Process {
             let is_ready = reasons.is_empty();
             if let Some(engine) = &self.engine {
                 self.metrics.engines_are(engine.engines());
+                self.metrics.set_cpu_fallback(engine.cpu_fallback().is_some());
             }
             self.probes.set(reasons);
             if is_ready && !std::mem::replace(&mut is_announced, true) {

@@ -1,6 +1,7 @@
 /** Who belongs to the cluster, and how each of them is. */
 
 import { may } from "../access";
+import { isToy } from "../draw/toy";
 import { bytes, count, engineName, model } from "../format";
 import { queueOf } from "../jobs/filters";
 import { JobsLink } from "../jobs/link";
@@ -151,6 +152,9 @@ function Engine({ member }: { member: Member }) {
   return (
     <>
       <span title={engine}>{engineName(engine)}</span>
+      {member.cpu_fallback && (
+        <span class="tag warn" title={member.cpu_fallback.message}>{t.value.workerState("cpu")}</span>
+      )}
       {facts.length > 0 && (
         <span class={`vitals ${celsius !== null && celsius >= CELSIUS_WORTH_MARKING ? "bad" : ""}`}>{facts.join(t.value.comma)}</span>
       )}
@@ -165,6 +169,7 @@ function Model({ member, differs }: { member: Member; differs: boolean }) {
   return (
     <span title={member.model}>
       {name} <span class="code">{hash}</span>
+      {isToy(member) && <span class="tag">{t.value.toyTag}</span>}
       {differs && <span class="tag fail">{t.value.differs}</span>}
     </span>
   );

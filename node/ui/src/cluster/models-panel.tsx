@@ -2,6 +2,7 @@
 
 import { may } from "../access";
 import { clusterNow } from "../api";
+import { isToy } from "../draw/toy";
 import { bytes, count, moment } from "../format";
 import { locale, t } from "../texts";
 import type { Models, ModelVersion, NodeModel } from "../wire";
@@ -89,6 +90,7 @@ function VersionRow({ current, version }: { current: Models; version: ModelVersi
     <tr>
       <th scope="row" data-name={t.value.version}>
         {name}
+        {isToy(version) && <span class="tag">{t.value.toyTag}</span>}
         {id === current.active && <span class="tag strong">{t.value.activeVersion}</span>}
         {id === rollout?.to && <span class="tag warn">{t.value.candidate}</span>}
         {id === current.previous && <span class="tag">{t.value.previousVersion}</span>}

@@ -23,6 +23,7 @@ import {
 const ROWS_MAX = 20;
 const LEVELS: Partial<Record<WorkerState, string>> = {
   unfit: "fail",
+  cpu: "warn",
   hot: "warn",
   restarting: "warn",
   detached: "warn",
@@ -122,7 +123,7 @@ function Row({ current, worker: { member, state } }: { current: Cluster; worker:
         <Gpu member={member} />
       </td>
       <td class="long" data-name={texts.workerFault}>
-        <bdi>{report?.detail || texts.none}</bdi>
+        <bdi>{report?.detail || member.cpu_fallback?.message || texts.none}</bdi>
         {!!report?.restarts && <span class="vitals">{texts.workerRestarts(report.restarts)}</span>}
       </td>
       <td class="acts">

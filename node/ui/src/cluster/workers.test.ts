@@ -44,6 +44,11 @@ it("faulty workers come first, and are counted by state", () => {
   );
 });
 
+it("a worker on the CPU beside a GPU is not called ready", () => {
+  const slow = worker(3, {}, { cpu_fallback: { cause: "driver", message: "" } });
+  expect(workersOf([worker(2), slow], true).map((it) => it.state)).toEqual(["cpu", "ready"]);
+});
+
 it("without a leader no worker is called gone", () => {
   expect(countByState(workersOf(MEMBERS, false))).toEqual([["unknown", 8]]);
 });

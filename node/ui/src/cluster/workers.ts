@@ -6,6 +6,7 @@ import { isEphemeral } from "./fleet";
 /** In the order of the table: those that need attention come first. */
 export const WORKER_STATES = [
   "unfit",
+  "cpu",
   "hot",
   "restarting",
   "detached",
@@ -40,10 +41,11 @@ export function workersOf(members: Member[], hasLeader: boolean): Worker[] {
     .sort((one, other) => rank(one) - rank(other) || one.member.node - other.member.node);
 }
 
-function stateOf({ worker, alive, draining, celsius, slots }: Member): WorkerState {
+function stateOf({ worker, alive, draining, celsius, slots, cpu_fallback }: Member): WorkerState {
   // The last report of a worker that has exited still gives the cause.
   if (worker && (worker.engine === "unfit" || worker.unfit_engines > 0)) return "unfit";
   if (!alive) return "gone";
+  if (cpu_fallback) return "cpu";
   if ((celsius ?? 0) > GPU_WARN_CELSIUS) return "hot";
   if (worker && worker.restarts >= RESTARTS_WARN) return "restarting";
   if (draining) return "draining";

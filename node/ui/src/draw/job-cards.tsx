@@ -128,7 +128,7 @@ function Notes({ batch }: { batch: Batch }) {
   const texts = t.value;
   const notes = batch.jobs.flatMap(({ job, nodes }) => [
     job?.loras?.length && `${texts.loras}: ${loraList(job)}`,
-    job?.model && `${texts.viewerModel}: ${versionName(job.model, takes.value)}`,
+    job?.model && `${texts.viewerModel}: ${versionName(job.model, takes.value, texts)}`,
     nodes.length > 1 && texts.path(nodes.join(" → ")),
     job?.phase === "failed" && isActive(batch) && texts.failed(job.error),
     adviceFor(job, texts),

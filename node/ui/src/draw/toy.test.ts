@@ -1,7 +1,10 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
+import { en } from "../texts/en";
 import { NODE } from "../texts/peers-source";
+import { versionName } from "../viewer/parameter-rows";
+import type { Takes } from "../wire";
 import { hasUnknownSize, TOY_SIDE, TOY_WORDS, toyPrompt } from "./toy";
 
 const vocabulary = JSON.parse(readFileSync(join(NODE, "diffusion/toy/vocabulary.json"), "utf8"));
@@ -27,4 +30,13 @@ it("a size is unknown if any pass has another one", () => {
   expect(hasUnknownSize({ prompt, ...{ outpaint_left: 64 } }, null)).toBe(true);
   expect(hasUnknownSize({ prompt, upscale: 2 }, null)).toBe(true);
   expect(hasUnknownSize({ prompt, upscale_width: 256, upscale_height: 256 }, null)).toBe(true);
+});
+
+it("the label that the server knows as the toy's is shown as a toy", () => {
+  const source = readFileSync(join(NODE, "prompt/src/label.rs"), "utf8");
+  const toy = /const TOY: &str = "(.+)"/.exec(source)?.[1] ?? "";
+  const takes = { version_names: {} } as Takes;
+
+  expect(versionName(toy, takes, en)).toMatch(/^z-image-turbo@\w+ \[toy\]$/);
+  expect(versionName("z-image-turbo@0123456789ab", takes, en)).toBe("z-image-turbo@01234567");
 });

@@ -28,8 +28,8 @@ export const TOY_WORDS = {
   },
 };
 
-export function isToy(takes: Takes): boolean {
-  return takes.model?.includes(`@${TOY_ID}`) ?? false;
+export function isToy({ model }: Pick<Takes, "model">): boolean {
+  return model?.includes(`@${TOY_ID}`) ?? false;
 }
 
 /** Says whether a request has a pass at another size. `image` gives the size if it names none. */

@@ -9,6 +9,7 @@ const WAITING: Record<string, string> = {
 
 const WORKER_STATES: Record<WorkerState, string> = {
   unfit: "engine unfit",
+  cpu: "GPU unused",
   hot: "GPU hot",
   restarting: "engine restarts",
   detached: "detached",

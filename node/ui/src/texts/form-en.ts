@@ -38,6 +38,7 @@ export const formEn = {
   formReset: "The form was reset.",
   formUndo: "Undo",
 
+  toyTag: "toy",
   toyNote: "This toy model draws only simple icons.",
   toyMore: "Which?",
   toySize: (side: number) =>

@@ -36,6 +36,7 @@ export const formZh: typeof formEn = {
   formReset: "表单已重置。",
   formUndo: "撤销",
 
+  toyTag: "玩具模型",
   toyNote: "这个玩具模型只会画简单的图标。",
   toyMore: "有哪些？",
   toySize: (side) => `这个玩具模型只认识 ${side} × ${side}。其他尺寸和放大会使图标错乱。`,

@@ -7,6 +7,8 @@ const summaries = new Map(
   Object.entries({
     prompt_truncated: "提示词过长，模型只读取了开头部分",
     vae_tiled: "工作节点内存不足，VAE 已分块运行，颜色可能不均匀",
+    cpu_fallback:
+      "工作节点的 GPU 不可用，已改用慢得多的 CPU；运维人员可用 `atelier doctor` 查看解决办法",
     image_cropped: "输入图片已居中裁剪",
     mask_stretched: "蒙版已拉伸到输入图片的尺寸",
     strength_below_one_step: "强度不足一步，图片的变化会大于所请求的",

@@ -10,6 +10,7 @@ import {
   optionNames,
   plainOptions,
 } from "../draw/table";
+import { isToy } from "../draw/toy";
 import { model } from "../format";
 import type { Texts } from "../texts/en";
 import type { Job, Takes } from "../wire";
@@ -73,7 +74,7 @@ function ofEngine(subject: Subject, t: Texts, takes: Takes): Entry[] {
     ...options(optionNames("InputImage"), job, t),
     ...controlNet(job, t),
     ...upscaling(job, t),
-    [t.viewerModel, job.model && versionName(job.model, takes)],
+    [t.viewerModel, job.model && versionName(job.model, takes, t)],
     [t.noise, advancedOfJob(job).noise],
     ...weights("LoRA", job.lora_digests, t),
     ...weights("ControlNet", job.controlnet_digests, t),
@@ -98,11 +99,12 @@ export function loraList(job: Job): string {
 }
 
 /** Returns a model version's name, if it has one, and its label with a shortened digest. */
-export function versionName(label: string, takes: Takes): string {
+export function versionName(label: string, takes: Takes, t: Texts): string {
   const { name, hash } = model(label);
   const short = hash ? `${name}@${hash}` : name;
   const given = takes.version_names[label];
-  return given ? `${given} (${short})` : short;
+  const shown = given ? `${given} (${short})` : short;
+  return isToy({ model: label }) ? `${shown} [${t.toyTag}]` : shown;
 }
 
 function sampling({ job, seed, size }: Subject, t: Texts, takes: Takes): Entry[] {

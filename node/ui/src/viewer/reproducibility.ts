@@ -10,7 +10,8 @@ type Lora = Pick<Schemas["LoraEntry"], "name" | "digest">;
 export function changesSince(job: Job, takes: Takes, loras: Lora[], t: Texts): string[] {
   const changes: string[] = [];
   if (job.model && takes.model && job.model !== takes.model) {
-    changes.push(t.reuseOtherModel(versionName(job.model, takes), versionName(takes.model, takes)));
+    const name = (label: string) => versionName(label, takes, t);
+    changes.push(t.reuseOtherModel(name(job.model), name(takes.model)));
   }
   for (const { name } of job.loras ?? []) {
     const [used, current] = [job.lora_digests?.[name], loras.find((lora) => lora.name === name)];

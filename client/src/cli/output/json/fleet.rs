@@ -38,6 +38,8 @@ pub(crate) struct WorkerView {
     version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pool: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cpu_fallback: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -97,6 +99,7 @@ impl From<EphemeralWorker> for WorkerView {
             restarts: worker.restarts,
             version: worker.version,
             pool: worker.pool,
+            cpu_fallback: worker.cpu_fallback,
         }
     }
 }

@@ -132,6 +132,16 @@ responses! {
         protocol: String = non_empty(&member.protocol),
         /// Only of an ephemeral worker
         worker: WorkerReport = member.worker.as_ref().map(WorkerReport::new),
+        /// Present only if its engine computes on the CPU beside a GPU
+        cpu_fallback: CpuFallback = member.cpu_fallback.as_ref().map(CpuFallback::new),
+    };
+
+    /// Why an engine cannot use a GPU
+    CpuFallback(fallback: &wire::CpuFallback) {
+        /// build, driver, old_gpu, libraries or failed; more may be added
+        cause: String,
+        /// The details and the remedy; empty for a caller that is confined to a tenant
+        message: String,
     };
 
     /// An ephemeral worker's key, and what its last heartbeat said

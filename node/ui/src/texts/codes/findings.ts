@@ -137,8 +137,14 @@ export const findings: Record<string, string> = {
   device_gpu: "显卡：{kinds}",
   device_cpu: "处理器：{kinds}",
   device_gpus_unused: "使用处理器，尽管这台机器有 {count} 块显卡",
-  fix_use_gpu:
-    "请使用带 CUDA 的构建，并把 engine.devices 和 engine.backend 设为 auto；若已如此，节点日志会说明显卡为何不可用",
+  workers_on_cpu: "{count} 个工作节点有 GPU，却在用 CPU 计算",
+  gpu_needs_cuda_build: "此 atelierd 构建不支持 CUDA",
+  gpu_driver_unusable: "NVIDIA 驱动缺失、过旧或无法工作",
+  gpu_too_old: "GPU 型号过旧",
+  gpu_libraries_unusable: "未找到合适的 CUDA 库",
+  gpu_failed: "GPU 无法启动",
+  fix_use_gpu: "请排除原因（日志中也有说明）后重启 atelierd，或用 `--backend cpu` 明确选择 CPU",
+  fix_reported_by: "节点 {node} 报告：{remedy}",
 
   // The model's files.
   model_loaded: "已加载 {model}",
