@@ -2,6 +2,7 @@
 //! defaults, ranges and explanations are the configuration's.
 
 use anyhow::{Context, Result};
+use atelier_diffusion::backend::HostShare;
 use atelier_diffusion::{BackendChoice, ModelPaths, Placement, PrecisionChoice};
 use atelier_peer::config::{HubId, Setting, Sources, read_text_file};
 use clap::{Args, Parser, Subcommand};
@@ -340,6 +341,9 @@ pub(crate) struct Engine {
     /// Where to keep the text encoder: device or host. The default is the device if it fits.
     #[arg(long, value_name = "PLACE")]
     pub(crate) text_encoder: Option<Placement>,
+    /// This engine's share of the host's memory, which a node with several engines assigns.
+    #[arg(long, hide = true)]
+    pub(crate) host_share: Option<HostShare>,
     /// Directory for self-test digests, which are compared between starts. Without it, the
     /// self-test is skipped.
     #[arg(long, value_name = "DIR")]

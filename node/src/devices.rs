@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use atelier_diffusion::backend::HostShare;
 use atelier_peer::config::{
     Backend, CACHE_FOLDER, Config, Devices, ENGINES_MAX, EngineSettings, TextEncoder,
 };
@@ -38,9 +39,32 @@ pub(crate) fn places(config: &Config) -> Result<Vec<Place>> {
         return Ok(Vec::new());
     }
     let program = std::env::current_exe().context("cannot find the path of atelierd")?;
-    let seats = seats(&config.engine, &visible_gpus()).into_iter();
+    let seats = seats(&config.engine, &visible_gpus());
     let caches = caches(&config.data, |name| std::env::var_os(name));
-    Ok(seats.map(|seat| place(seat, config, program.clone(), caches.clone())).collect())
+
+    let mut shares = host_shares(&seats).into_iter();
+    let mut places = Vec::new();
+    for seat in seats {
+        let share = if seat.has_device() { shares.next() } else { None };
+        places.push(place(seat, share, config, program.clone(), caches.clone()));
+    }
+    Ok(places)
+}
+
+/// Makes this process plan with the host memory that a configuration's first engine would get.
+pub(crate) fn plan_as_first_engine(settings: &EngineSettings) {
+    if let Some(share) = host_shares(&seats(settings, &visible_gpus())).first() {
+        share.apply_to_process();
+    }
+}
+
+/// Divides the host's memory among the engines that have a device. A single engine needs no share.
+fn host_shares(seats: &[Seat]) -> Vec<HostShare> {
+    let engines = seats.iter().filter(|seat| seat.has_device()).count();
+    if engines < 2 {
+        return Vec::new();
+    }
+    HostShare::divide(engines as u16).collect()
 }
 
 /// Returns the backend of a configuration's engines, and the number of GPUs that they can use.
@@ -100,6 +124,12 @@ struct Seat {
     card: Option<Result<String, String>>,
 }
 
+impl Seat {
+    fn has_device(&self) -> bool {
+        !matches!(self.card, Some(Err(_)))
+    }
+}
+
 /// The cards that this process may use, each as [`VISIBLE`] names it: by its number on this machine, or by its uuid.
 fn cards(count: usize, visible: Option<&str>) -> Vec<String> {
     let Some(visible) = visible else { return (0..count).map(|card| card.to_string()).collect() };
@@ -150,6 +180,7 @@ fn missing(number: usize, count: usize) -> String {
 /// Makes the command of an engine: this very program.
 fn place(
     seat: Seat,
+    host_share: Option<HostShare>,
     config: &Config,
     program: PathBuf,
     caches: Vec<(&'static str, PathBuf)>,
@@ -165,6 +196,9 @@ fn place(
         command.args(["--backend", backend.as_str(), "--log", &log]).arg("--records").arg(&records);
         if text_encoder != TextEncoder::Auto {
             command.args(["--text-encoder", text_encoder.as_str()]);
+        }
+        if let Some(share) = host_share {
+            command.args(["--host-share", &share.to_string()]);
         }
         command.envs(caches.clone());
         for secret in SECRETS {
@@ -288,7 +322,7 @@ mod tests {
             let seat =
                 Seat { device: "cuda:1".to_owned(), backend: Backend::Cuda, card: Some(card) };
             let mut place =
-                place(seat, &config, "atelierd".into(), caches(Path::new("/data"), |_| None));
+                place(seat, None, &config, "atelierd".into(), caches(Path::new("/data"), |_| None));
             (place.card, (place.command)())
         };
         let (card, command) = start(Ok("GPU-7".to_owned()));
@@ -331,6 +365,27 @@ mod tests {
         assert_eq!(check("auto"), None);
         assert_eq!(check("device"), Some(Placement::Device));
         assert_eq!(check("host"), Some(Placement::Host));
+    }
+
+    #[test]
+    fn several_engines_are_given_shares_of_one_budget() {
+        let shares = |engines| {
+            let mut config = Config::default();
+            config.engine.model = "model".into();
+            config.engine.devices = Devices::Cpu(engines);
+            let share = |mut place: Place| {
+                let command = (place.command)().expect("a command");
+                let arguments = command.as_std().get_args();
+                let text = arguments.skip_while(|word| *word != "--host-share").nth(1)?.to_str()?;
+                Some(text.parse::<HostShare>().expect("a share").to_string())
+            };
+            places(&config).expect("places").into_iter().filter_map(share).collect::<Vec<_>>()
+        };
+
+        assert!(shares(1).is_empty());
+        let two = shares(2);
+        let budget = two[0].strip_prefix("0/2:").expect("the first of two");
+        assert_eq!(two[1], format!("1/2:{budget}"));
     }
 
     #[test]

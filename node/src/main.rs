@@ -205,6 +205,9 @@ fn serve_engine(arguments: &Engine) -> Result<ExitCode> {
         tracing::info!("CUDA: {}", line.trim_start());
     }
 
+    if let Some(share) = arguments.host_share {
+        share.apply_to_process();
+    }
     let (backend, text_encoder) = (arguments.backend, arguments.text_encoder);
     let settings = LoadSettings { backend, text_encoder, ..LoadSettings::default() };
     engine::run(arguments, &settings, frames)?;

@@ -36,6 +36,8 @@ const OUTER: [(&str, &str); 8] = [
 
 /// The endings of a quantised weight's scales.
 pub const SCALES: [&str; 3] = [".scale_weight", ".weight_scale", ".weight_scale_inv"];
+/// The ending of the scale that NVFP4 has for a whole weight, beside those of its blocks.
+pub const TENSOR_SCALE: &str = ".weight_scale_2";
 /// The ending of the description of a weight's quantisation.
 pub const DESCRIPTION: &str = ".comfy_quant";
 /// Scales of activations, for kernels that quantise those too, and the marker of an FP8 file.
@@ -63,10 +65,11 @@ pub fn unprefixed_owner<'a, 'b>(wanted: &'a str, names: impl Iterator<Item = &'b
 /// Whether a tensor is known not to affect the image.
 ///
 /// These are the language model's output head with its scales, ComfyUI's `logit_scale`, cached
-/// rotary frequencies, and the weight that ComfyUI saves for a norm that has none.
+/// rotary frequencies and sigmas, and the weight that ComfyUI saves for a norm that has none.
 pub fn is_unused(name: &str) -> bool {
     let name = strip_outer(name);
     matches!(name, "output.weight" | "logit_scale" | "qwen3_4b.logit_scale" | "norm_final.weight")
+        || matches!(name, "model_sampling.sigmas" | "model_sampling.log_sigmas")
         || name.starts_with("lm_head.")
         || name.starts_with("model.lm_head.")
         || name.ends_with("rotary_emb.inv_freq")
@@ -74,7 +77,11 @@ pub fn is_unused(name: &str) -> bool {
 
 /// Whether a tensor describes a quantised weight instead of being one.
 pub fn is_companion(name: &str) -> bool {
-    SCALES.iter().chain(&IGNORED).chain([&DESCRIPTION]).any(|ending| name.ends_with(ending))
+    SCALES
+        .iter()
+        .chain(&IGNORED)
+        .chain([&TENSOR_SCALE, &DESCRIPTION])
+        .any(|ending| name.ends_with(ending))
 }
 
 impl Dialect {

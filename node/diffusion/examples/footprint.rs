@@ -10,7 +10,9 @@ use atelier_diffusion::config::PipelineConfig;
 use atelier_diffusion::kernels::Kernels;
 use atelier_diffusion::layout::Layout;
 use atelier_diffusion::pipeline::CAPTIONS_MAX;
-use atelier_diffusion::plan::{self, WeightBytes, Work, gigabytes, streaming_bytes, work_bytes};
+use atelier_diffusion::plan::{
+    self, StreamedLayers, WeightBytes, Work, gigabytes, streaming_bytes, work_bytes,
+};
 use atelier_diffusion::storage::Storage;
 use atelier_diffusion::tap::Tap;
 use atelier_diffusion::text_encoder::Qwen3Model;
@@ -40,6 +42,9 @@ struct Arguments {
     /// Where the autoencoder's strips wait: device or host.
     #[arg(long, default_value = "device")]
     strips: Placement,
+    /// Stream layers of the transformer, as a GPU does that cannot hold it.
+    #[arg(long)]
+    streamed: bool,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -70,7 +75,7 @@ impl Format {
 }
 
 fn main() -> Result<()> {
-    let Arguments { weights: format, accept, edges, strips } = Arguments::parse();
+    let Arguments { weights: format, accept, edges, strips, streamed } = Arguments::parse();
     let card = Card::first().map_err(|reason| anyhow!(reason))?;
     if matches!(format, Format::Int8) {
         card.check_int8().map_err(|reason| anyhow!(reason))?;
@@ -82,29 +87,23 @@ fn main() -> Result<()> {
     };
     let config = synthetic::write_configs(tempfile::tempdir()?.path(), &[])?;
     let layout = Layout::of(&config);
-    let bytes =
-        WeightBytes::of(&layout, Precision::Bf16, Storage::Narrow, &|one| format.encoding(one));
-    let plan = MemoryPlan::fit_weights(
-        &config,
-        &bytes.on_gpu(),
-        Precision::Bf16,
-        None,
-        card.memory_bytes,
-    )?;
+    let (layers, plan) = fit(&config, format, streamed, card.memory_bytes)?;
     println!("{} with {}\n{plan}", card.name, gigabytes(card.memory_bytes));
 
     let (empty, host_before) = (free()?, host_peak_bytes()?);
     let is_streamed = plan.placement == Placement::Host;
     let text_encoder = Qwen3Model::load(
-        &mut blank(card, format, &layout.text_encoder, is_streamed),
+        &mut blank(card, format, &layout.text_encoder, is_streamed, layers),
         &config.text_encoder,
     )?;
     let transformer = ZImageTransformer2DModel::load(
-        &mut blank(card, format, &layout.transformer, false),
+        &mut blank(card, format, &layout.transformer, false, layers),
         &config.transformer,
     )?;
-    let vae =
-        AutoencoderKL::load(&mut blank(card, format, &layout.vae, false), &config.autoencoder)?;
+    let vae = AutoencoderKL::load(
+        &mut blank(card, format, &layout.vae, false, layers),
+        &config.autoencoder,
+    )?;
     <Cuda>::memory_cleanup(device);
     let (loaded, host) = (free()?, host_peak_bytes()? - host_before);
     println!(
@@ -116,7 +115,7 @@ fn main() -> Result<()> {
     let left = plan.left_for_work(card.memory_bytes);
     let on_gpu = if is_streamed { 0 } else { plan.text_encoder };
     ensure!(
-        host < HOST_BYTES_MAX + plan.text_encoder - on_gpu,
+        host < HOST_BYTES_MAX + plan.text_encoder - on_gpu + layers.bytes,
         "loading takes too much host memory"
     );
     // Includes the buffers for widened layers.
@@ -135,7 +134,27 @@ fn main() -> Result<()> {
         Ok(empty.saturating_sub(untrimmed as u64 + planned))
     };
     let model = Model { text_encoder, transformer, vae, is_streamed };
+    if streamed {
+        println!("the host keeps {} layers in {}", layers.count, gigabytes(layers.bytes));
+        fill_with_transformer_layers(card, &config, &model, left, &taken)?;
+    }
     run_stages(card, &config, &model, (&edges, strips), left, &taken)
+}
+
+fn fit(
+    config: &PipelineConfig,
+    format: Format,
+    is_streamed: bool,
+    gpu_bytes: u64,
+) -> Result<(StreamedLayers, MemoryPlan)> {
+    let stored = |one: &Wanted| format.encoding(one);
+    if is_streamed {
+        return Ok(StreamedLayers::fit(config, Storage::Narrow, &stored, gpu_bytes, u64::MAX)?);
+    }
+
+    let bytes = WeightBytes::of(&Layout::of(config), Precision::Bf16, Storage::Narrow, &stored);
+    let plan = MemoryPlan::fit_weights(config, &bytes.on_gpu(), Precision::Bf16, None, gpu_bytes)?;
+    Ok((StreamedLayers::default(), plan))
 }
 
 struct Model {
@@ -223,12 +242,54 @@ fn fill_with_text_layers(
     taken().map(drop)
 }
 
+/// As [`fill_with_text_layers`], for the transformer. Its layers arrive between the activations of
+/// the first step, so the second step and the VAE must fit around them.
+fn fill_with_transformer_layers(
+    card: &Card,
+    config: &PipelineConfig,
+    Model { transformer, vae, .. }: &Model,
+    left: u64,
+    taken: &dyn Fn() -> Result<u64>,
+) -> Result<()> {
+    let work = work_bytes(config, Precision::Bf16, Work::plain([1024; 2], false));
+    transformer.keep_resident(&mut left.saturating_sub(work + plan::RESIDENT_MARGIN_BYTES));
+
+    let tap = &mut Tap::closed();
+    let edge = 1024 / config.autoencoder.scale();
+    let features =
+        Tensor::zeros([PROMPT_TOKENS_MAX, config.text_encoder.hidden_size], &card.device);
+    let caption = transformer.embed_caption(features, tap);
+    let sequence = transformer.sequence([edge; 2], &[&caption], &card.device);
+    let latents = Tensor::zeros([1, config.autoencoder.latent_channels, edge, edge], &card.device);
+    for _ in 0..2 {
+        transformer.forward(latents.clone(), &[0.0], &[&caption], &sequence, tap);
+    }
+    let (striping, _) = plan::strips(config, Precision::Bf16, [1024; 2], Placement::Device);
+    drop(vae.decode_in(striping, latents, tap));
+
+    let peak = taken()?;
+    println!(
+        "resident layers and an image take {} of the {} left",
+        gigabytes(peak),
+        gigabytes(left)
+    );
+    ensure!(peak <= left, "resident layers leave too little");
+    transformer.keep_resident(&mut 0);
+    taken().map(drop)
+}
+
 /// Sends zeros as loading sends weights.
-fn blank(card: &Card, format: Format, wanted: &[Wanted], is_streamed: bool) -> Weights<Cuda> {
+fn blank(
+    card: &Card,
+    format: Format,
+    wanted: &[Wanted],
+    is_streamed: bool,
+    layers: StreamedLayers,
+) -> Weights<Cuda> {
     let mut encodings =
         Storage::Narrow.encodings(wanted, Precision::Bf16, &|one| format.encoding(one));
     for (one, encoding) in wanted.iter().zip(&mut encodings) {
-        if is_streamed && one.is_used && one.shape.len() == 2 {
+        if (is_streamed && one.is_used && one.shape.len() == 2) || layers.contains(one) {
             encoding.get_or_insert(Encoding::Bf16);
         }
     }
@@ -239,7 +300,8 @@ fn blank(card: &Card, format: Format, wanted: &[Wanted], is_streamed: bool) -> W
         // Not by the allocator's own zeros, which take no memory until they are written.
         let bytes = [0, 0].repeat(count);
         Cuda::upload(TensorData::from_bytes_vec(bytes, [count], DType::BF16), &card.device)
-    });
+    })
+    .with_layers_on_host(layers);
     if is_streamed {
         weights = weights.on_host();
     }

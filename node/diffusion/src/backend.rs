@@ -8,6 +8,7 @@
 #[cfg(feature = "cuda")]
 mod card;
 pub(crate) mod host;
+mod share;
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -17,6 +18,8 @@ use burn::tensor::{DType, Tensor, TensorData};
 
 #[cfg(feature = "cuda")]
 pub use self::card::Card;
+#[doc(hidden)]
+pub use self::share::HostShare;
 use crate::config::PipelineConfig;
 use crate::controlnet::{ControlNetCapacity, ControlNetError};
 use crate::image::Image;
@@ -32,12 +35,12 @@ use crate::plan::{MemoryPlan, Placement};
 use crate::planner::Planner;
 use crate::request::{Request, RequestError};
 use crate::run::{Run, StageTimes, StepError, StepReport};
-use crate::setup::Setup;
+use crate::setup::{Gpu, Setup, Survey};
 use crate::source::ModelSource;
 use crate::storage::{PrecisionChoice, Storage};
 use crate::tap::values;
 use crate::tokenizer::Tokenizer;
-use crate::weights::{LoadProgress, LoadedFile, Watch};
+use crate::weights::{Digests, LoadProgress, LoadedFile, Watch};
 
 /// One of these exists where NVIDIA's driver is installed: on Linux, and in WSL2.
 const NVIDIA_DRIVER: [&str; 2] = ["/proc/driver/nvidia", "/usr/lib/wsl/lib/libcuda.so.1"];
@@ -279,38 +282,34 @@ impl Device {
         #[cfg(feature = "cuda")]
         return Card::first().map(Self::Gpu);
         #[cfg(not(feature = "cuda"))]
-        Err("this build has no CUDA back end; install a package from `make package`, or build with --features atelier-node/cuda".into())
+        Err(crate::cuda::NO_SUPPORT.into())
     }
 
-    /// Returns the memory of a GPU; `None` on a CPU.
-    fn gpu_bytes(&self, settings: &LoadSettings) -> Option<u64> {
-        let own = match self {
+    /// Describes a GPU for the memory plan; `None` on a CPU.
+    fn as_gpu(&self, settings: &LoadSettings) -> Option<Gpu> {
+        let gpu: Gpu = match self {
             Self::Cpu => None,
             #[cfg(feature = "cuda")]
-            Self::Gpu(card) => Some(card.memory_bytes),
-        };
-        own.map(|own| settings.memory_bytes.unwrap_or(own))
+            Self::Gpu(card) => Some(Gpu {
+                memory_bytes: card.memory_bytes,
+                is_integrated: card.is_integrated,
+                capability_major: card.capability.0,
+                has_int8: true,
+            }),
+        }?;
+        Some(Gpu { memory_bytes: settings.memory_bytes.unwrap_or(gpu.memory_bytes), ..gpu })
     }
 
-    /// Whether it computes in the host's memory.
-    fn has_host_memory(&self) -> bool {
-        match self {
-            Self::Cpu => true,
-            #[cfg(feature = "cuda")]
-            Self::Gpu(card) => card.is_integrated,
-        }
-    }
-
-    /// Returns the precision that was asked for, unless the device computes it wrongly.
-    fn usable(&self, asked: PrecisionChoice) -> PrecisionChoice {
+    /// Checks its products in INT8, and warns if they are wrong.
+    fn passes_int8_check(&self) -> bool {
         #[cfg(feature = "cuda")]
-        if let (Self::Gpu(card), PrecisionChoice::Int8) = (self, asked)
+        if let Self::Gpu(card) = self
             && let Err(reason) = card.check_int8()
         {
             tracing::warn!(reason, "this GPU cannot compute in INT8; falling back to BF16");
-            return PrecisionChoice::Auto;
+            return false;
         }
-        asked
+        true
     }
 
     fn setup(
@@ -319,14 +318,23 @@ impl Device {
         asked: PrecisionChoice,
         source: &ModelSource,
     ) -> Result<Setup, LoadError> {
-        let (free, asked) = (host::free_memory(), self.usable(asked));
-        match self.gpu_bytes(settings) {
-            Some(bytes) if self.has_host_memory() => {
-                Setup::for_integrated_gpu(source, asked, bytes)
-            }
-            Some(bytes) => Setup::for_gpu(source, settings.text_encoder, asked, bytes, free),
-            None => Setup::for_cpu(source, settings, asked, free),
+        let survey = Survey::of(source)?;
+        let Some(gpu) = self.as_gpu(settings) else {
+            return Ok(share::fit(|free| Setup::for_cpu(&survey, settings, asked, free))?);
+        };
+
+        let plan = |gpu: Gpu, asked| {
+            share::fit(|free| gpu.setup(&survey, settings.text_encoder, asked, free))
+        };
+        let setup = plan(gpu, asked);
+
+        // The check compiles kernels, so it runs only where INT8 would be used.
+        let wants_int8 =
+            asked == PrecisionChoice::Int8 || setup.as_ref().is_ok_and(|it| it.is_int8);
+        if wants_int8 && !self.passes_int8_check() {
+            return Ok(plan(Gpu { has_int8: false, ..gpu }, PrecisionChoice::Auto)?);
         }
+        Ok(setup?)
     }
 }
 
@@ -380,6 +388,32 @@ impl AnyPipeline {
         source: &ModelSource,
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
+        Self::choose_and_load(settings, precision, source, Digests::Computed, watch)
+    }
+
+    /// As [`Self::load_in`], but faster, because it computes no SHA-256 of the model or its ControlNets.
+    ///
+    /// [`Self::files`] and [`Self::set_controlnets`] then return empty lists. [`Watch::bytes`] still
+    /// sees every byte of the model.
+    ///
+    /// # Errors
+    /// As [`Self::load_with`].
+    pub fn load_without_digests(
+        settings: &LoadSettings,
+        precision: PrecisionChoice,
+        source: &ModelSource,
+        watch: &mut Watch,
+    ) -> Result<Self, LoadError> {
+        Self::choose_and_load(settings, precision, source, Digests::Skipped, watch)
+    }
+
+    fn choose_and_load(
+        settings: &LoadSettings,
+        precision: PrecisionChoice,
+        source: &ModelSource,
+        digests: Digests,
+        watch: &mut Watch,
+    ) -> Result<Self, LoadError> {
         let device = Device::choose(settings.backend)?;
         let setup = device.setup(settings, precision, source)?;
         let backend = setup.chosen();
@@ -391,7 +425,7 @@ impl AnyPipeline {
                     kind += &format!("-{}", instructions());
                 }
                 let names = [&format!("flex-{backend}"), &*kind, &host::cpu_name()];
-                Self::load_on::<Flex>(source, &FlexDevice, setup, names, watch)
+                Self::load_on::<Flex>(source, &FlexDevice, setup, digests, names, watch)
             }
             #[cfg(feature = "cuda")]
             Device::Gpu(card) => {
@@ -400,6 +434,7 @@ impl AnyPipeline {
                     source,
                     &card.device,
                     setup,
+                    digests,
                     names,
                     watch,
                 )
@@ -418,13 +453,14 @@ impl AnyPipeline {
     ) -> Result<Estimate, LoadError> {
         let device = Device::choose(settings.backend)?;
         let setup = device.setup(settings, precision, source)?;
-        let (gpu_bytes, free) = (device.gpu_bytes(settings), host::free_memory());
+        let gpu_bytes = device.as_gpu(settings).map(|gpu| gpu.memory_bytes);
+        let free = host::free_memory();
         let engine_bytes = setup.plan.device_bytes();
         Ok(Estimate {
             is_gpu: gpu_bytes.is_some(),
             precision: setup.chosen().to_string(),
             engine_bytes,
-            host_bytes: gpu_bytes.map_or(engine_bytes, |_| setup.plan.host_bytes()),
+            host_bytes: gpu_bytes.map_or(engine_bytes, |_| setup.host_bytes()),
             available_bytes: gpu_bytes.or(settings.memory_bytes).or(free),
             host_available_bytes: free,
         })
@@ -434,10 +470,11 @@ impl AnyPipeline {
         source: &ModelSource,
         device: &B::Device,
         setup: Setup,
+        digests: Digests,
         [backend, kind, device_name]: [&str; 3],
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
-        let model = Pipeline::<B>::load_planned(source, device, setup, watch)?;
+        let model = Pipeline::<B>::load_planned(source, device, setup, digests, watch)?;
         let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-7");
         let probe = fingerprint::<B>(device, model.precision.dtype());
         Ok(Self {
@@ -544,7 +581,8 @@ impl AnyPipeline {
         self.model.plan()
     }
 
-    /// The files of weights that were read, with their digests.
+    /// The files of weights that were read, with their digests; none after
+    /// [`Self::load_without_digests`].
     #[must_use]
     pub fn files(&self) -> &[LoadedFile] {
         self.model.files()

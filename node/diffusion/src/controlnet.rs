@@ -15,13 +15,13 @@ pub use self::error::ControlNetError;
 pub(crate) use self::recognize::tensors;
 use crate::config::TransformerConfig;
 use crate::kernels::Kernels;
-use crate::layout::Layout;
+use crate::layout::{Layout, typical_matrix};
 use crate::pipeline::Pipeline;
 use crate::plan::{WeightBytes, Work, controlled_step_bytes, work_bytes};
 use crate::storage::Storage;
 use crate::transformer::control::{Architecture, LAYERS, ZImageControlNetModel};
 use crate::weights::files::{FileSet, Files};
-use crate::weights::{Encoding, LoadProgress, LoadedFile, Wanted, Watch, Weights};
+use crate::weights::{Digests, Encoding, LoadProgress, LoadedFile, Wanted, Watch, Weights};
 
 /// Resident ControlNets at most: one for each pass. More are refused.
 const CONTROLNETS_MAX: usize = 2;
@@ -42,7 +42,9 @@ pub struct ControlNetCapacity {
 /// A ControlNet on the device.
 pub(crate) struct Resident<B: Kernels> {
     pub(crate) model: ZImageControlNetModel<B>,
-    file: LoadedFile,
+    path: PathBuf,
+    /// `None` if it was loaded without its digest.
+    file: Option<LoadedFile>,
     device_bytes: u64,
 }
 
@@ -74,12 +76,12 @@ impl<B: Kernels> Pipeline<B> {
             return Err(ControlNetError::TooMany { got: paths.len() });
         }
         let count = resident.len();
-        resident.retain(|net| paths.contains(&net.file.path));
+        resident.retain(|net| paths.contains(&net.path));
         if resident.len() < count {
             B::memory_cleanup(&self.device);
         }
         let mut missing: Vec<_> = paths.iter().collect();
-        missing.retain(|path| resident.iter().all(|net| net.file.path != **path));
+        missing.retain(|path| resident.iter().all(|net| net.path != **path));
         missing.dedup();
         let opened = missing.into_iter().map(|path| self.open_controlnet(path));
         let opened = opened.collect::<Result<Vec<_>, _>>()?;
@@ -96,15 +98,17 @@ impl<B: Kernels> Pipeline<B> {
         let total: u64 = opened.iter().map(|one| one.weights.file_bytes()).sum();
         let mut read = 0;
         for one in opened {
-            let net =
-                one.load(&self.config.transformer, &mut |bytes| progress(read + bytes, total))?;
-            read += net.file.bytes;
+            let file_bytes = one.weights.file_bytes();
+            let net = one.load(&self.config.transformer, self.digests, &mut |bytes| {
+                progress(read + bytes, total)
+            })?;
+            read += file_bytes;
             resident.push(Arc::new(net));
         }
-        let find = |path: &PathBuf| resident.iter().find(|net| net.file.path == *path).cloned();
+        let find = |path: &PathBuf| resident.iter().find(|net| net.path == *path).cloned();
         self.controlnets =
             paths.iter().map(|path| find(path).expect("it was kept or loaded")).collect();
-        Ok(self.controlnets.iter().map(|net| net.file.clone()).collect())
+        Ok(self.controlnets.iter().filter_map(|net| net.file.clone()).collect())
     }
 
     /// Returns how large ControlNets may be; `None` if the device's memory is unknown.
@@ -160,16 +164,16 @@ impl<B: Kernels> Opened<B> {
     fn load(
         self,
         config: &TransformerConfig,
+        digests: Digests,
         progress: &mut dyn FnMut(u64),
     ) -> Result<Resident<B>, ControlNetError> {
         let Self { path, mut weights, architecture, device_bytes } = self;
         let progress = &mut |now: LoadProgress| progress(now.bytes);
-        let file = weights.stream(&mut Watch { progress, bytes: None })?.remove(0);
+        let file = weights.stream_with(digests, &mut Watch { progress, bytes: None })?.pop();
         let model = ZImageControlNetModel::load(&mut weights, config, architecture)?;
         let Architecture { version, layers } = architecture;
-        let path = path.display();
-        tracing::info!(%path, ?version, layers, bytes = device_bytes, "ControlNet loaded");
-        Ok(Resident { model, file, device_bytes })
+        tracing::info!(path = %path.display(), ?version, layers, bytes = device_bytes, "ControlNet loaded");
+        Ok(Resident { model, path, file, device_bytes })
     }
 }
 
@@ -186,10 +190,7 @@ pub(crate) fn encoding_beside<B: Kernels>(
     transformer: &Weights<B>,
     config: &TransformerConfig,
 ) -> Option<Encoding> {
-    // Quantisers often keep the first and last layers wider.
-    let typical = format!("layers.{}.feed_forward.w1.weight", config.n_layers / 2);
-    let wanted = transformer.layout().iter().find(|one| one.name == typical)?;
-    match transformer.keepable(wanted) {
+    match transformer.keepable(typical_matrix(transformer.layout(), config)?) {
         Encoding::Q2K | Encoding::Q3K | Encoding::Q4K | Encoding::Q5K | Encoding::Q6K => {
             Some(Encoding::Q6K)
         }

@@ -11,6 +11,7 @@ pub(crate) mod cache;
 pub(crate) mod cuda;
 pub mod flex;
 pub(crate) mod fused;
+pub(crate) mod pages;
 pub mod plain;
 pub(crate) mod window;
 

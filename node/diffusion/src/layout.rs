@@ -6,7 +6,7 @@
 use burn::backend::flex::{Flex, FlexDevice};
 
 use crate::autoencoder::AutoencoderKL;
-use crate::config::PipelineConfig;
+use crate::config::{PipelineConfig, TransformerConfig};
 use crate::text_encoder::Qwen3Model;
 use crate::transformer::ZImageTransformer2DModel;
 use crate::weights::{Wanted, Weights};
@@ -40,4 +40,14 @@ impl Layout {
             vae: vae.layout().to_vec(),
         }
     }
+}
+
+/// Returns the matrix whose format stands for that of a transformer's file.
+pub(crate) fn typical_matrix<'a>(
+    transformer: &'a [Wanted],
+    config: &TransformerConfig,
+) -> Option<&'a Wanted> {
+    // Quantisers often keep the first and last layers wider.
+    let name = format!("layers.{}.feed_forward.w1.weight", config.n_layers / 2);
+    transformer.iter().find(|one| one.name == name)
 }

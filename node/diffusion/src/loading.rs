@@ -24,7 +24,9 @@ use crate::storage::Storage;
 use crate::text_encoder::{PlacedTextEncoder, Qwen3Model};
 use crate::tokenizer::TokenizerError;
 use crate::transformer::ZImageTransformer2DModel;
-use crate::weights::{LoadProgress, LoadedFile, Precision, Wanted, Watch, Weights, WeightsError};
+use crate::weights::{
+    Digests, LoadProgress, LoadedFile, Precision, Wanted, Watch, Weights, WeightsError,
+};
 
 /// Why a model directory could not be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -110,13 +112,14 @@ impl<B: Kernels> Pipeline<B> {
         if B::can_stream() {
             setup = setup.with_host(source.config(), host::free_memory());
         }
-        Self::load_planned(source, device, setup, watch)
+        Self::load_planned(source, device, setup, Digests::Computed, watch)
     }
 
     pub(crate) fn load_planned(
         source: &ModelSource,
         device: &B::Device,
         setup: Setup,
+        digests: Digests,
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
         check_isa_limit().map_err(LoadError::Device)?;
@@ -140,18 +143,19 @@ impl<B: Kernels> Pipeline<B> {
             .then(|| open::<Flex>(source, "text_encoder", &FlexDevice, on_cpu, text))
             .transpose()?;
         let mut transformer_weights =
-            open::<B>(source, "transformer", device, format, &layout.transformer)?;
+            open::<B>(source, "transformer", device, format, &layout.transformer)?
+                .with_layers_on_host(setup.streamed_layers);
         let mut vae_weights = open::<B>(source, "vae", device, format, &layout.vae)?;
         let control_encoding = encoding_beside(&transformer_weights, &config.transformer);
 
         let mut files = Vec::new();
         let places = (at_device, at_host);
         let text_encoder =
-            read_text_encoder(places, &config.text_encoder, device, watch, &mut files)?;
-        files.extend(transformer_weights.stream(watch)?);
+            read_text_encoder(places, &config.text_encoder, device, digests, watch, &mut files)?;
+        files.extend(transformer_weights.stream_with(digests, watch)?);
         let transformer =
             ZImageTransformer2DModel::load(&mut transformer_weights, &config.transformer)?;
-        files.extend(vae_weights.stream(watch)?);
+        files.extend(vae_weights.stream_with(digests, watch)?);
 
         let pipeline = Self {
             autoencoder: AutoencoderKL::load(&mut vae_weights, &config.autoencoder)?,
@@ -162,10 +166,12 @@ impl<B: Kernels> Pipeline<B> {
             transformer,
             plan,
             files,
+            digests,
             precision,
             work_bytes_max: setup.work_bytes_max,
             budget: setup.budget,
             keeps_text_layers: setup.keeps_text_layers,
+            streamed_layers: setup.streamed_layers,
             lora_bytes: 0,
             storage,
             is_int8,
@@ -184,16 +190,17 @@ fn read_text_encoder<B: Kernels>(
     places: (Option<Weights<B>>, Option<Weights<Flex>>),
     config: &TextEncoderConfig,
     device: &B::Device,
+    digests: Digests,
     watch: &mut Watch,
     files: &mut Vec<LoadedFile>,
 ) -> Result<PlacedTextEncoder<B>, WeightsError> {
     Ok(match places {
         (Some(mut weights), _) => {
-            files.extend(weights.stream(watch)?);
+            files.extend(weights.stream_with(digests, watch)?);
             PlacedTextEncoder::Device(Qwen3Model::load(&mut weights, config)?)
         }
         (None, Some(mut weights)) => {
-            files.extend(weights.stream(watch)?);
+            files.extend(weights.stream_with(digests, watch)?);
             PlacedTextEncoder::Host(Qwen3Model::load(&mut weights, config)?, device.clone())
         }
         (None, None) => unreachable!("the text encoder is at one of two places"),
@@ -205,9 +212,10 @@ fn announce(setup: &Setup) {
     tracing::info!(
         precision = %setup.chosen(),
         device_bytes = plan.device_bytes(),
-        host_bytes = plan.host_bytes(),
+        host_bytes = setup.host_bytes(),
         work_bytes_max = setup.work_bytes_max,
         text_encoder = ?plan.placement,
+        streamed_transformer_layers = setup.streamed_layers.count,
         tiled = plan.is_tiled,
         "memory plan"
     );

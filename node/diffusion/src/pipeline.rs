@@ -26,8 +26,8 @@ use crate::controlnet::Resident;
 use crate::flow_match::Schedule;
 use crate::image::Image;
 use crate::kernels::Kernels;
-use crate::plan::MemoryPlan;
 use crate::plan::vae::Budget;
+use crate::plan::{MemoryPlan, StreamedLayers};
 use crate::preview::{CARD_EDGE, Projection, test_card};
 use crate::request::RequestError;
 use crate::run::{Guidance, Known, Run};
@@ -36,7 +36,7 @@ use crate::tap::Tap;
 use crate::text_encoder::PlacedTextEncoder;
 use crate::tokenizer::{Tokenizer, Tokens};
 use crate::transformer::{RefinedCaption, Sequence, ZImageTransformer2DModel};
-use crate::weights::{Encoding, LoadedFile, Precision};
+use crate::weights::{Digests, Encoding, LoadedFile, Precision};
 
 /// Prompts whose captions are kept; the oldest is dropped. At full size one is at most 4 MB.
 pub const CAPTIONS_MAX: usize = 32;
@@ -82,6 +82,8 @@ pub struct Pipeline<B: Kernels> {
     pub plan: MemoryPlan,
     /// The files of weights that were read, with their digests.
     pub files: Vec<LoadedFile>,
+    /// Applies to ControlNets too.
+    pub(crate) digests: Digests,
     pub(crate) precision: Precision,
     /// What the device has left for one picture, where that is known.
     pub(crate) work_bytes_max: Option<u64>,
@@ -94,6 +96,7 @@ pub struct Pipeline<B: Kernels> {
     pub(crate) is_int8: bool,
     /// Whether layers of the streamed text encoder stay on the device; see `residence`.
     pub(crate) keeps_text_layers: bool,
+    pub(crate) streamed_layers: StreamedLayers,
     /// What unquantised ControlNets are quantised to, beside a quantised transformer.
     pub(crate) control_encoding: Option<Encoding>,
     /// By the index that [`crate::Control::net`] names.

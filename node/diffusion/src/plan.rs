@@ -7,12 +7,15 @@
 //! The autoencoder works in strips, which do not change the image. Tiles do, and are planned only
 //! where strips do not fit.
 
+mod streamed;
 pub(crate) mod vae;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+#[doc(hidden)]
+pub use self::streamed::StreamedLayers;
 use self::vae::{Route, VaeWork};
 use crate::autoencoder::Striping;
 use crate::config::PipelineConfig;
@@ -35,7 +38,7 @@ pub(crate) const WIDENING_BYTES_STEP: u64 = 256 << 20;
 /// Layers up to this size get a buffer of their own size instead.
 pub(crate) const WIDENING_SMALL_BYTES_MAX: u64 = 16 << 20;
 
-/// What the resident layers of a streamed text encoder leave free, for the gaps in the driver's pool.
+/// What streamed layers that stay on the GPU leave free, for the gaps in the driver's pool.
 pub const RESIDENT_MARGIN_BYTES: u64 = 1_000_000_000;
 
 /// Edge of a tile in latent pixels, where the VAE works in tiles: 512 picture pixels.
@@ -77,6 +80,14 @@ pub struct PlanError {
     pub available: u64,
     /// What would help.
     pub advice: &'static str,
+}
+
+impl PlanError {
+    /// The host cannot hold the weights that its GPU streams.
+    pub(crate) fn of_host(needed: u64, available: u64) -> Self {
+        let advice = "that device is the host, which holds the weights that do not fit on the GPU; use smaller GGUF files, or free some memory";
+        Self { needed, available, advice }
+    }
 }
 
 /// The memory that a model's weights take, in bytes.
@@ -143,7 +154,7 @@ pub struct MemoryPlan {
     pub text_encoder: u64,
     /// Where they lie.
     pub placement: Placement,
-    /// Weights of the transformer.
+    /// Weights of the transformer, without the layers that a small GPU streams from the host.
     pub transformer: u64,
     /// Weights of the autoencoder.
     pub vae: u64,
@@ -275,6 +286,8 @@ impl MemoryPlan {
     }
 
     /// Bytes on the host at the peak, when the device is not the host.
+    ///
+    /// Only [`crate::Estimate::host_bytes`] includes streamed layers of the transformer.
     #[must_use]
     pub fn host_bytes(&self) -> u64 {
         let text_encoder = if self.placement == Placement::Host { self.text_encoder } else { 0 };

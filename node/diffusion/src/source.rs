@@ -36,7 +36,6 @@ use crate::config::{
 };
 use crate::loading::LoadError;
 use crate::setup::Survey;
-use crate::storage::PrecisionChoice;
 use crate::tokenizer::Tokenizer;
 use crate::weights::WeightsError;
 use crate::weights::files::{FileSet, Files};
@@ -193,7 +192,7 @@ impl ModelSource {
     /// One of them is damaged, unsupported or does not fit the configuration.
     pub fn check(&self) -> Result<(), LoadError> {
         self.tokenizer()?;
-        Survey::of(self, PrecisionChoice::Auto)?;
+        Survey::of(self)?;
         Ok(())
     }
 

@@ -16,7 +16,8 @@ use crate::weights::{Encoding, Precision, Wanted};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PrecisionChoice {
-    /// F32 for a small model on a CPU. Otherwise `Bf16` if the model fits that way, else `Q8_0`.
+    /// `Int8` for a transformer in rotated INT8, and F32 for a small model on a CPU. Otherwise `Bf16`
+    /// if the model fits that way, else `Int8` on a GPU that is fast in it, else `Q8_0`.
     #[default]
     Auto,
     /// Every weight is widened to F32, quantised ones too.

@@ -170,6 +170,18 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
         })
     }
 
+    /// As [`Kernels::keep_resident`], for each streamed layer in turn.
+    #[doc(hidden)]
+    pub fn keep_resident(&self, spare_bytes: &mut u64) {
+        for ZImageTransformerBlock { attention, feed_forward, .. } in &self.layers {
+            for linear in
+                [&attention.to_qkv, &attention.to_out_0, &feed_forward.w13, &feed_forward.w2]
+            {
+                linear.keep_resident(spare_bytes);
+            }
+        }
+    }
+
     /// Embeds and refines caption features.
     ///
     /// cap_feats → `cap_embedder` → pad tokens → `context_refiner`

@@ -26,6 +26,7 @@ pub(crate) mod files;
 mod inspect;
 pub(crate) mod int8;
 pub(crate) mod json;
+mod nvfp4;
 mod packed;
 pub(crate) mod quantize;
 mod scaling;
@@ -40,12 +41,14 @@ pub(crate) use atelier_adapters::{gguf, names};
 use burn::tensor::{DType, Tensor};
 
 use crate::kernels::Kernels;
+use crate::plan::StreamedLayers;
 use crate::storage::Storage;
 use entries::{Entry, entries};
 use files::Files;
 
 pub use encoding::Encoding;
 pub use packed::{PackedMatrix, Scales};
+pub(crate) use stream::Digests;
 pub use stream::{LoadedFile, Watch, Watching};
 
 /// Why weights were refused.
@@ -320,6 +323,8 @@ pub struct Weights<B: Kernels> {
     unjoined: HashMap<String, BTreeMap<usize, PackedMatrix>>,
     /// Whether the matrices stay on the host.
     is_streamed: bool,
+    /// The transformer's layers whose matrices stay there, where not all do.
+    streamed_layers: StreamedLayers,
     /// `None`: the weights are imagined.
     files: Option<Files>,
     entries: BTreeMap<String, Entry>,
@@ -374,6 +379,7 @@ impl<B: Kernels> Weights<B> {
             groups: BTreeMap::new(),
             unjoined: HashMap::new(),
             is_streamed: false,
+            streamed_layers: StreamedLayers::default(),
             files: None,
             entries: BTreeMap::new(),
             loaded: HashMap::new(),
@@ -432,7 +438,7 @@ impl<B: Kernels> Weights<B> {
                 )
             }
         };
-        let place = if self.is_streamed { B::streamed } else { B::packed };
+        let place = if self.stays_on_host(wanted) { B::streamed } else { B::packed };
         self.packed.insert(name.clone(), place(matrix, &self.device));
     }
 
@@ -440,11 +446,13 @@ impl<B: Kernels> Weights<B> {
     /// that is not dense.
     #[must_use]
     pub(crate) fn in_int8(self) -> Self {
-        let stored_group = |wanted: &Wanted| {
-            let (files, entry) = self.files.as_ref().zip(self.entries.get(&wanted.name))?;
-            entry.scaling.as_ref().ok()?.int8_group(&files.stored[entry.stored].encoding)
-        };
-        Self { groups: int8::groups(&self.layout, stored_group), ..self }
+        Self { groups: int8::groups(&self.layout, |wanted| self.stored_group(wanted)), ..self }
+    }
+
+    /// Returns the group size of a matrix that its file has in rotated INT8.
+    pub(crate) fn stored_group(&self, wanted: &Wanted) -> Option<usize> {
+        let (files, entry) = self.files.as_ref().zip(self.entries.get(&wanted.name))?;
+        entry.scaling.as_ref().ok()?.int8_group(&files.stored[entry.stored].encoding)
     }
 
     /// Sets how [`Self::stream`] keeps the large matrices.
@@ -462,6 +470,17 @@ impl<B: Kernels> Weights<B> {
     #[must_use]
     pub fn on_host(self) -> Self {
         Self { is_streamed: true, ..self }
+    }
+
+    /// As [`Self::on_host`], for some layers of the transformer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_layers_on_host(self, streamed_layers: StreamedLayers) -> Self {
+        Self { streamed_layers, ..self }
+    }
+
+    fn stays_on_host(&self, wanted: &Wanted) -> bool {
+        (self.is_streamed && wanted.shape.len() == 2) || self.streamed_layers.contains(wanted)
     }
 
     /// Returns the format in which a tensor could be kept at about the size that it has in its file,
@@ -511,16 +530,13 @@ impl<B: Kernels> Weights<B> {
                 return Err(WeightsError::Missing { component, name, expected });
             };
             // The type comes first: an unsupported one often has another shape too.
-            let encoding = &files.stored[entry.stored].encoding;
-            let count: usize = entry.shape.iter().product();
-            let whole =
-                |(values, _)| entry.first.is_multiple_of(values) && count.is_multiple_of(values);
+            let stored = &files.stored[entry.stored];
             if let (true, Err(reason)) = (is_used, &entry.scaling) {
                 let (name, reason) = (name.clone(), reason.clone());
                 return Err(WeightsError::Quantization { component, name, reason });
             }
-            if *is_used && !encoding.block().is_some_and(whole) {
-                let (name, got) = (name.clone(), encoding.to_string());
+            if *is_used && !entry.is_readable(stored) {
+                let (name, got) = (name.clone(), stored.encoding.to_string());
                 return Err(WeightsError::Type { component, name, got });
             }
             if entry.shape != *shape {

@@ -111,7 +111,7 @@ impl Kernels for Cuda {
     }
 
     fn fused(weights: [&Self::Matrix; 4]) -> Option<&'static dyn Fused<Self>> {
-        weights.iter().all(|weight| matches!(weight, Matrix::Int8(_))).then_some(&int8::Int8)
+        weights.iter().all(|weight| weight.rotation().is_some()).then_some(&int8::Int8)
     }
 
     fn stack(parts: Vec<Self::Matrix>) -> Self::Matrix {

@@ -126,6 +126,32 @@ impl Encoding {
         self.block().is_some_and(|(values, bytes)| bytes < 2 * values)
     }
 
+    /// Whether the exponents in whole blocks show that all values are finite, which is much faster
+    /// than widening them. Always false for FP8.
+    pub(super) fn is_surely_finite(&self, bytes: &[u8]) -> bool {
+        const BF16: u16 = 0x7F80;
+        const F16: u16 = 0x7C00;
+
+        // A quantised value is small integers times the F16 scales of its block.
+        match self {
+            Self::F32 => are_finite::<4>(bytes, &[2], BF16),
+            Self::Bf16 => are_finite::<2>(bytes, &[0], BF16),
+            Self::F16 => are_finite::<2>(bytes, &[0], F16),
+            Self::I8 => true,
+            Self::Q8_0 => are_finite::<34>(bytes, &[0], F16),
+            Self::Q4_0 => are_finite::<18>(bytes, &[0], F16),
+            Self::Q4_1 => are_finite::<20>(bytes, &[0, 2], F16),
+            Self::Q5_0 => are_finite::<22>(bytes, &[0], F16),
+            Self::Q5_1 => are_finite::<24>(bytes, &[0, 2], F16),
+            Self::Q2K => are_finite::<84>(bytes, &[80, 82], F16),
+            Self::Q3K => are_finite::<110>(bytes, &[108], F16),
+            Self::Q4K => are_finite::<144>(bytes, &[0, 2], F16),
+            Self::Q5K => are_finite::<176>(bytes, &[0, 2], F16),
+            Self::Q6K => are_finite::<210>(bytes, &[208], F16),
+            Self::F8E4M3 | Self::F8E5M2 | Self::Other(_) => false,
+        }
+    }
+
     /// Converts whole blocks to f32 and multiplies by `scale`; `out` has one place for each value.
     pub fn widen(&self, bytes: &[u8], scale: f32, out: &mut [f32]) {
         vectorised(
@@ -175,6 +201,19 @@ impl std::fmt::Display for Encoding {
     }
 }
 
+/// Whether the 16-bit floats at `offsets` in each block are finite; `mask` selects their exponent.
+#[inline(always)]
+fn are_finite<const SIZE: usize>(bytes: &[u8], offsets: &[usize], mask: u16) -> bool {
+    // Without an early return, so that the loop becomes vector code.
+    let mut largest = 0;
+    for block in bytes.as_chunks::<SIZE>().0 {
+        for &at in offsets {
+            largest = largest.max(u16::from_le_bytes([block[at], block[at + 1]]) & mask);
+        }
+    }
+    largest != mask
+}
+
 #[inline(always)]
 fn each<const N: usize>(bytes: &[u8], out: &mut [f32], widen: impl Fn([u8; N]) -> f32) {
     let (values, _) = bytes.as_chunks::<N>();
@@ -193,7 +232,7 @@ pub(crate) fn from_f16(bits: u16) -> f32 {
 }
 
 #[inline(always)]
-fn from_e4m3(bits: u8) -> f32 {
+pub(super) fn from_e4m3(bits: u8) -> f32 {
     let (sign, size) = (u32::from(bits & 0x80) << 24, u32::from(bits & 0x7F));
     let subnormal = (size.cast_signed() as f32 / 512.0).to_bits();
     let normal = if size == 0x7F { f32::NAN.to_bits() } else { (size << 20) + (120 << 23) };
@@ -244,6 +283,23 @@ mod tests {
         for number in 0..64 {
             let encoding = Encoding::from_gguf(number);
             assert_eq!(encoding.block(), gguf::block(number), "{encoding}");
+        }
+    }
+
+    #[test]
+    fn exponents_show_exactly_the_blocks_that_widen_to_finite_values() {
+        for (_, encoding) in GGUF_TYPES {
+            let (_, size) = encoding.block().expect("it can be read");
+            for at in (size..2 * size).step_by(2) {
+                for bits in [0x7BFF_u16, 0x7C00, 0x7F80, 0xFFFF] {
+                    let mut bytes = vec![1; 2 * size];
+                    bytes[at..at + 2].copy_from_slice(&bits.to_le_bytes());
+
+                    let is_finite =
+                        widened(encoding.clone(), &bytes).into_iter().all(f32::is_finite);
+                    assert_eq!(encoding.is_surely_finite(&bytes), is_finite, "{encoding} at {at}");
+                }
+            }
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::encoding::Encoding;
 use super::files::{Files, Stored};
 use super::names::{Dialect, is_companion};
+use super::nvfp4::VALUES_PER_BYTE;
 use super::scaling::{Companions, Scaling};
 
 /// Where a tensor lies.
@@ -20,9 +21,21 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    /// Whether it consists of whole blocks of a supported format.
+    pub(super) fn is_readable(&self, stored: &Stored) -> bool {
+        if let Ok(Scaling { nvfp4: Some(_), .. }) = self.scaling {
+            return true;
+        }
+
+        let Some((block_values, _)) = stored.encoding.block() else { return false };
+        let count: usize = self.shape.iter().product();
+        self.first.is_multiple_of(block_values) && count.is_multiple_of(block_values)
+    }
+
     /// As [`super::Weights::keepable`].
     pub(super) fn keepable(&self, stored: &Stored) -> Encoding {
         match &self.scaling {
+            Ok(Scaling { nvfp4: Some(_), .. }) => Encoding::Bf16,
             // Undoing the rotation at each product would cost too much, so it is done while loading.
             Ok(Scaling { rotation: Some(_), .. }) => Encoding::Q8_0,
             Ok(Scaling { scales: Some(_), .. }) if stored.encoding.block() != Some((1, 1)) => {
@@ -46,7 +59,10 @@ pub(super) fn entries(component: &'static str, files: &Files) -> BTreeMap<String
         let names = dialect.meaning(&stored.name);
         let parts = names.len();
         for (part, name) in names.into_iter().enumerate() {
-            let shape = part_shape(stored, parts, &name);
+            let mut shape = part_shape(stored, parts, &name);
+            if let Ok(Scaling { nvfp4: Some(_), .. }) = scaling {
+                shape[1] *= VALUES_PER_BYTE;
+            }
             let first = part * shape.iter().product::<usize>();
             // A tensor under its own name outranks one that another program calls so.
             if stored.name == name || !entries.contains_key(&name) {

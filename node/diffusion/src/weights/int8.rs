@@ -35,7 +35,7 @@ fn group_for([rows, columns]: [usize; 2]) -> Option<usize> {
 ///
 /// These are the matrices of the blocks that meet every token. The parts of a fused layer are chosen
 /// together, and share the group size in which a file has the first of them.
-pub(super) fn groups(
+pub(crate) fn groups(
     wanted: &[Wanted],
     stored_group: impl Fn(&Wanted) -> Option<usize>,
 ) -> BTreeMap<String, usize> {

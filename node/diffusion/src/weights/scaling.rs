@@ -1,4 +1,4 @@
-//! What FP8 and INT8 checkpoints store beside a weight: its scales, and a description of its format.
+//! What quantised checkpoints store beside a weight: its scales, and a description of its format.
 //!
 //! Everything found here changes the weight's values, so it is either applied or refused.
 
@@ -9,12 +9,14 @@ use serde_json::{Map, Value};
 use super::encoding::Encoding;
 use super::files::{Files, Stored};
 use super::int8::{GROUP_MAX, rotate};
-use super::names::{DESCRIPTION, SCALES, is_companion};
+use super::names::{DESCRIPTION, SCALES, TENSOR_SCALE, is_companion};
+use super::nvfp4::Nvfp4;
 use super::packed::Scales;
 
-/// Endings of scales. All three are multiplied by, `_inv` too: it inverts the quantiser's scale.
+const NVFP4: &str = "nvfp4";
 /// Formats in which a weight is its stored values times its scales.
-const FORMATS: [&str; 6] = [
+const FORMATS: [&str; 7] = [
+    NVFP4,
     "float8_e4m3fn",
     "float8_e5m2",
     "float8_e4m3fn_rowwise",
@@ -43,6 +45,8 @@ pub(super) struct Scaling {
     pub(super) scales: Option<Scales>,
     /// Columns that ComfyUI's "convrot" rotated together; a power of four.
     pub(super) rotation: Option<usize>,
+    /// Set for a tensor in NVFP4, which has neither of the above.
+    pub(super) nvfp4: Option<Nvfp4>,
     /// Values in a row.
     columns: usize,
 }
@@ -62,6 +66,15 @@ impl Scaling {
         if let Some(group) = self.rotation {
             rotate(values, group);
         }
+    }
+
+    /// Whether [`Self::apply`] is sure to leave finite values of this encoding finite.
+    pub(super) fn keeps_finite(&self, encoding: &Encoding) -> bool {
+        const ROTATED_BYTE_MAX: f32 = 128.0 * ROTATION_MAX as f32;
+
+        let Some(scales) = &self.scales else { return self.rotation.is_none() };
+        *encoding == Encoding::I8
+            && scales.values.iter().all(|scale| (scale * ROTATED_BYTE_MAX).is_finite())
     }
 
     /// Returns the group size of a tensor that is stored as products in INT8 take it.
@@ -103,12 +116,21 @@ impl<'a> Companions<'a> {
         };
         let mut scaling = Scaling { columns: shape[1], ..Scaling::default() };
         if let Some(layer) = stored.name.strip_suffix(".weight") {
+            let mut is_nvfp4 = false;
             if let Some(description) = self.description(layer)? {
+                is_nvfp4 = description.get("format").is_some_and(|format| format == NVFP4);
                 scaling.rotation = rotation(description, shape[1])?;
             }
+
+            // All are multiplied by, `_inv` too: it inverts the quantiser's scale.
             let mut scales = SCALES.iter().filter_map(|ending| self.companion(layer, ending));
-            scaling.scales = scales.next().map(|scale| self.scales(scale, shape)).transpose()?;
-            if let Some(second) = scales.next() {
+            let mut tensor_scale = self.companion(layer, TENSOR_SCALE);
+            if is_nvfp4 {
+                scaling.nvfp4 = Some(self.nvfp4(stored, scales.next(), tensor_scale.take())?);
+            } else if let Some(scale) = scales.next() {
+                scaling.scales = Some(self.scales(scale, shape)?);
+            }
+            if let Some(second) = scales.next().or(tensor_scale) {
                 return Err(format!("it has a second scale, {}", second.name));
             }
         }
@@ -116,6 +138,18 @@ impl<'a> Companions<'a> {
             return Err("it has type I8 and no weight_scale".to_owned());
         }
         Ok(scaling)
+    }
+
+    fn nvfp4(
+        &self,
+        weight: &Stored,
+        block_scales: Option<&Stored>,
+        tensor_scale: Option<&Stored>,
+    ) -> Result<Nvfp4, String> {
+        let (Some(block_scales), Some(tensor_scale)) = (block_scales, tensor_scale) else {
+            return Err(format!("its format {NVFP4} needs a weight_scale and a weight_scale_2"));
+        };
+        Nvfp4::new(weight, block_scales, self.scales(tensor_scale, [1, 1])?.values[0])
     }
 
     fn companion(&self, layer: &str, ending: &str) -> Option<&'a Stored> {
@@ -196,6 +230,9 @@ fn rotation(mut fields: Map<String, Value>, columns: usize) -> Result<Option<usi
     }
     if !fields.get("convrot").is_some_and(is_set) {
         return Ok(None);
+    }
+    if format == NVFP4 {
+        return Err(format!("its format {format} has the option convrot"));
     }
     let size = fields.get("convrot_groupsize").map_or(Some(ROTATION_DEFAULT), Value::as_u64);
     let mut sizes = std::iter::successors(Some(4), |size| (*size < ROTATION_MAX).then(|| size * 4));

@@ -1,8 +1,7 @@
 //! The one pass over the files of a component.
 //!
-//! Owns the order of reading: file by file, each from its begin to its end. Every byte meets its
-//! digest and whoever watches at the moment in which it is read; what a tensor needs of it is
-//! widened at the same time.
+//! Owns the order of reading: file by file, each from its begin to its end. One thread hashes
+//! each piece, while the others copy or convert it.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -17,8 +16,10 @@ use ring::digest::{Context as Sha256, SHA256};
 
 use super::files::{Files, Shard, Stored};
 use super::int8::quantize_rows;
+use super::nvfp4::VALUES_PER_BYTE;
 use super::scaling::{ROTATION_MAX, Scaling};
 use super::{Encoding, LoadProgress, PackedMatrix, Precision, Wanted, Weights, WeightsError};
+use crate::kernels::pages::zeros;
 use crate::kernels::{Kernels, first_not_finite};
 
 /// Values that are widened at a time; a multiple of every block of a quantised type.
@@ -51,6 +52,14 @@ pub struct LoadedFile {
     pub sha256: [u8; 32],
 }
 
+/// Whether loading computes each file's SHA-256, which takes longer than all its other work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Digests {
+    Computed,
+    /// No [`LoadedFile`] is reported.
+    Skipped,
+}
+
 /// A tensor, or a part of one that is stored fused.
 struct Segment {
     wanted: Wanted,
@@ -66,6 +75,15 @@ impl<B: Kernels> Weights<B> {
     /// # Errors
     /// A value is no finite number.
     pub fn stream(&mut self, watch: &mut Watch) -> Result<Vec<LoadedFile>, WeightsError> {
+        self.stream_with(Digests::Computed, watch)
+    }
+
+    /// As [`Self::stream`], with or without digests.
+    pub(crate) fn stream_with(
+        &mut self,
+        digests: Digests,
+        watch: &mut Watch,
+    ) -> Result<Vec<LoadedFile>, WeightsError> {
         let packed =
             self.storage.encodings(&self.layout, self.precision, &|one| self.keepable(one));
         let Some(files) = self.files.take() else { return Ok(Vec::new()) };
@@ -79,8 +97,8 @@ impl<B: Kernels> Weights<B> {
         let mut loaded = Vec::new();
         let begun = Instant::now();
         for (number, shard) in files.shards.iter().enumerate() {
-            let sha256 = Sha256::new(&SHA256);
-            let mut pass = Pass { shard, at: 0, sha256, watch, progress, begun };
+            let sha256 = (digests == Digests::Computed).then(|| Sha256::new(&SHA256));
+            let mut pass = Pass { files: &files, shard, at: 0, sha256, watch, progress, begun };
             for (at, stored) in files.stored.iter().enumerate().filter(|(_, s)| s.shard == number) {
                 for segment in std::mem::take(&mut segments[at]) {
                     self.read(&mut pass, stored, &segment).map_err(|(at, got)| {
@@ -93,11 +111,11 @@ impl<B: Kernels> Weights<B> {
             }
             pass.pass_to(shard.bytes().len());
             progress = pass.progress;
-            loaded.push(LoadedFile {
+            loaded.extend(pass.sha256.map(|sha256| LoadedFile {
                 path: shard.path.clone(),
                 bytes: shard.bytes().len() as u64,
-                sha256: pass.sha256.finish().as_ref().try_into().expect("SHA-256 has 32 bytes"),
-            });
+                sha256: sha256.finish().as_ref().try_into().expect("SHA-256 has 32 bytes"),
+            }));
         }
         self.files = Some(files);
         Ok(loaded)
@@ -109,7 +127,7 @@ impl<B: Kernels> Weights<B> {
         for (wanted, packed) in self.layout.iter().zip(packed).filter(|(one, _)| one.is_used) {
             let Some(entry) = self.entries.get(&wanted.name) else { continue };
             // A dense tensor would be uploaded.
-            let stays_on_host = self.is_streamed && wanted.shape.len() == 2;
+            let stays_on_host = self.stays_on_host(wanted);
             let packed = packed.or_else(|| stays_on_host.then(|| self.precision.encoding()));
             segments[entry.stored].push(Segment {
                 wanted: wanted.clone(),
@@ -143,7 +161,7 @@ impl<B: Kernels> Weights<B> {
         }
         if let Some(encoding) = packed {
             let (shape, mut bytes) =
-                ([wanted.shape[0], wanted.shape[1]], vec![0; encoding.bytes(count)]);
+                ([wanted.shape[0], wanted.shape[1]], zeros(encoding.bytes(count)));
             let is_copied = segment.is_copied(stored, encoding);
             pass.fill(stored, segment, (encoding, is_copied), &mut bytes)?;
             let scales = scaling.scales.as_ref().filter(|_| is_copied);
@@ -153,12 +171,12 @@ impl<B: Kernels> Weights<B> {
         }
         let data = match self.precision {
             Precision::F32 => {
-                let mut values = vec![0.0_f32; count];
+                let mut values = zeros::<f32>(count);
                 pass.convert(stored, segment, &Encoding::F32, cast_slice_mut(&mut values))?;
                 TensorData::new(values, [count])
             }
             Precision::Bf16 => {
-                let mut bits = vec![0_u16; count];
+                let mut bits = zeros::<u16>(count);
                 pass.convert(stored, segment, &Encoding::Bf16, cast_slice_mut(&mut bits))?;
                 TensorData::new(bits.reinterpret_into::<bf16>(), [count])
             }
@@ -169,6 +187,14 @@ impl<B: Kernels> Weights<B> {
 }
 
 impl Segment {
+    /// Returns the bytes that a number of its values take in the file.
+    fn stored_bytes(&self, stored: &Stored, count: usize) -> usize {
+        match self.scaling.nvfp4 {
+            Some(_) => count / VALUES_PER_BYTE,
+            None => stored.encoding.bytes(count),
+        }
+    }
+
     /// Whether its bytes in memory are those of the file. Only formats of one byte keep their scales.
     fn is_copied(&self, stored: &Stored, target: &Encoding) -> bool {
         let Scaling { scales, rotation, .. } = &self.scaling;
@@ -179,10 +205,11 @@ impl Segment {
 
 /// The way through one file.
 struct Pass<'a, 'b> {
+    files: &'a Files,
     shard: &'a Shard,
     /// Everything before it has been read.
     at: usize,
-    sha256: Sha256,
+    sha256: Option<Sha256>,
     watch: &'a mut Watch<'b>,
     progress: LoadProgress,
     begun: Instant,
@@ -201,13 +228,13 @@ impl Pass<'_, '_> {
     ) -> Result<PackedMatrix, (usize, f32)> {
         let Segment { wanted, first, scaling, .. } = segment;
         let shape @ [rows, columns] = [wanted.shape[0], wanted.shape[1]];
-        let mut bytes = vec![0; rows * columns];
+        let mut bytes = zeros(rows * columns);
         let is_copied = scaling.int8_group(&stored.encoding) == Some(group);
         let scales = if let Some(scales) = scaling.scales.as_ref().filter(|_| is_copied) {
             self.fill(stored, segment, (&Encoding::I8, true), &mut bytes)?;
             (0..rows).map(|row| scales.values[(first / columns + row) / scales.tile[0]]).collect()
         } else {
-            let mut values = vec![0.0_f32; bytes.len()];
+            let mut values = zeros::<f32>(bytes.len());
             self.convert(stored, segment, &Encoding::F32, cast_slice_mut(&mut values))?;
             quantize_rows(&mut values, columns, group, &mut bytes)
         };
@@ -237,27 +264,39 @@ impl Pass<'_, '_> {
         out: &mut [u8],
     ) -> Result<(), (usize, f32)> {
         let source = &stored.encoding;
+        let stored_bytes = |count| segment.stored_bytes(stored, count);
+        let keeps_finite = segment.scaling.keeps_finite(source);
         let total: usize = segment.wanted.shape.iter().product();
+
         let pieces = (0..).step_by(PIECE_VALUES).zip(out.chunks_mut(target.bytes(PIECE_VALUES)));
         for (first, out) in pieces {
-            let start = stored.bytes.start + source.bytes(segment.first + first);
-            let range = start..start + source.bytes(PIECE_VALUES.min(total - first));
+            let start = stored.bytes.start + stored_bytes(segment.first + first);
+            let range = start..start + stored_bytes(PIECE_VALUES.min(total - first));
             self.pass_to(start);
             let bytes = &self.shard.bytes()[range.clone()];
             let task = |(task, (out, bytes)): (usize, (&mut [u8], &[u8]))| {
-                let first = first + task * TASK_VALUES;
-                let wide = &mut [0.0; TASK_VALUES][..TASK_VALUES.min(total - first)];
-                source.widen(bytes, 1.0, wide);
-                segment.scaling.apply(segment.first + first, wide);
                 if is_copied {
                     out.copy_from_slice(bytes);
-                } else {
+                    if keeps_finite && source.is_surely_finite(bytes) {
+                        return None;
+                    }
+                }
+
+                let first = first + task * TASK_VALUES;
+                let wide = &mut [0.0; TASK_VALUES][..TASK_VALUES.min(total - first)];
+                match &segment.scaling.nvfp4 {
+                    Some(nvfp4) => nvfp4.widen(self.files, segment.first + first, bytes, wide),
+                    None => source.widen(bytes, 1.0, wide),
+                }
+                segment.scaling.apply(segment.first + first, wide);
+                if !is_copied {
                     target.quantize(wide, out);
                 }
                 first_not_finite(wide).map(|at| (first + at, wide[at]))
             };
+
             let tasks = out.par_chunks_mut(target.bytes(TASK_VALUES));
-            let tasks = tasks.zip(bytes.par_chunks(source.bytes(TASK_VALUES)));
+            let tasks = tasks.zip(bytes.par_chunks(stored_bytes(TASK_VALUES)));
             let (sha256, watching) = (&mut self.sha256, self.watch.bytes.as_deref_mut());
             let (_, bad) = rayon::join(
                 || see(sha256, watching, &self.shard.path, bytes),
@@ -292,8 +331,10 @@ impl Pass<'_, '_> {
     }
 }
 
-fn see(sha256: &mut Sha256, watching: Option<Watching>, path: &Path, bytes: &[u8]) {
-    sha256.update(bytes);
+fn see(sha256: &mut Option<Sha256>, watching: Option<Watching>, path: &Path, bytes: &[u8]) {
+    if let Some(sha256) = sha256 {
+        sha256.update(bytes);
+    }
     if let Some(watching) = watching {
         watching(path, bytes);
     }

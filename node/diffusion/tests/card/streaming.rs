@@ -1,4 +1,6 @@
-//! A text encoder whose weights stay on the host, compared with one that is on the GPU.
+//! Weights that stay on the host, compared with the same on the GPU.
+
+mod transformer;
 
 use std::path::Path;
 

@@ -44,7 +44,8 @@ pub(crate) fn comfyui(tensors: Vec<Stored>, prefix: &str) -> Vec<Stored> {
         tensor.name = format!("{prefix}{}", tensor.name);
         theirs.push(tensor);
     }
-    // Such files carry a stray tensor.
+    // Such files carry tensors that are no weights.
+    theirs.push(as_f32("model_sampling.sigmas", &[2], &[0.5, 1.0]));
     theirs.push(stored(format!("{prefix}norm_final.weight"), Dtype::F32, &[1], vec![0; 4]));
     theirs
 }

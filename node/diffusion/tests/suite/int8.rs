@@ -1,6 +1,6 @@
 //! `--precision int8` on the CPU, from every kind of file.
 
-use atelier_diffusion::PrecisionChoice::{Bf16, F32, Int8};
+use atelier_diffusion::PrecisionChoice::{Auto, Bf16, F32, Int8};
 use atelier_diffusion::weights::PackedMatrix;
 use safetensors::Dtype;
 use serde_json::json;
@@ -81,6 +81,9 @@ fn comfyuis_files_load_with_any_group_or_none_and_with_either_kind_of_scales() {
         });
         let error = distance(&latents(&file, Int8), &latents(&file, F32));
         assert!(error < 0.04, "{group}, {is_per_row}: {error}");
+
+        let is_chosen = load(&file.path(""), Auto).class().contains("/flex-int8/");
+        assert_eq!(is_chosen, group > 1, "`auto` multiplies only rotated files in INT8");
     }
 }
 

@@ -177,10 +177,42 @@ fn the_rotation_of_comfyuis_int8_is_undone() {
 }
 
 #[test]
+fn nvfp4_is_widened_with_the_scales_of_its_blocks_and_of_the_tensor() {
+    const MAGNITUDES: [f32; 8] = [0.0, 0.5, 1.0, 1.5, 2.0, 3.0, 4.0, 6.0];
+    const TENSOR_SCALE: f32 = 1.0 / 32.0;
+
+    check(|layer, [rows, columns]| {
+        let bytes = codes([rows, columns / 2]);
+        let tiled = [rows.next_multiple_of(128), columns.div_ceil(64) * 4];
+        let scales: Vec<u8> = codes(tiled).iter().map(|code| code & 0x0F | 0x30).collect();
+        let value = |at: usize| {
+            let code = [bytes[at / 2] >> 4, bytes[at / 2] & 15][at % 2];
+            let row = at / columns;
+            let block = at % columns / 16;
+            let tile = row / 128 * tiled[1] / 4 + block / 4;
+            let scale = scales[tile * 512 + row % 32 * 16 + row % 128 / 32 * 4 + block % 4];
+            let magnitude = MAGNITUDES[usize::from(code & 7)] * e4m3(scale) * TENSOR_SCALE;
+            if code < 8 { magnitude } else { -magnitude }
+        };
+
+        let values = (0..rows * columns).map(value).collect();
+        let tensors = vec![
+            stored(format!("{layer}.weight"), Dtype::U8, &[rows, columns / 2], bytes),
+            stored(format!("{layer}.weight_scale"), Dtype::F8_E4M3, &tiled, scales),
+            as_f32(&format!("{layer}.weight_scale_2"), &[], &[TENSOR_SCALE]),
+            described(layer, &json!({"format": "nvfp4"})),
+        ];
+        (tensors, values)
+    });
+}
+
+#[test]
 fn what_would_change_a_weight_and_is_not_supported_is_refused_by_name() {
     let layer = "layers.0.attention.to_q";
     for (extra, named) in [
-        (described(layer, &json!({"format": "nvfp4"})), "nvfp4"),
+        (described(layer, &json!({"format": "nvfp4"})), "nvfp4 needs a weight_scale"),
+        (described(layer, &json!({"format": "mxfp8"})), "mxfp8"),
+        (as_f32(&format!("{layer}.weight_scale_2"), &[], &[2.0]), "second scale"),
         (described(layer, &json!({"format": "int8_tensorwise", "smooth": true})), "smooth"),
         (as_f32(&format!("{layer}.weight_scale"), &[3], &[1.0; 3]), "weight_scale has shape [3]"),
         (as_f32(&format!("{layer}.pre_quant_scale"), &[1], &[2.0]), "pre_quant_scale"),

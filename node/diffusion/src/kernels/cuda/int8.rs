@@ -19,7 +19,7 @@ use burn::backend::cuda::{Cuda, CudaDevice};
 use burn::tensor::{DType, Tensor, TensorData};
 
 use self::quantize::Quantized;
-use super::matrix::{Matrix, buffer, some_rows};
+use super::matrix::{Matrix, Operand, buffer, some_rows};
 use super::rows::{self, Input};
 use super::{Pairs, Raw, Rope, empty, libraries, raw, sent, tensor, upload_bytes, view};
 use crate::kernels::fused::{Fused, RowNorm};
@@ -36,7 +36,7 @@ pub struct Weight {
     values: Raw,
     /// `[out]`, f32
     scales: Raw,
-    group: usize,
+    pub(super) group: usize,
     /// The most multiples of [`TOKENS_STEP`] whose sums fit into the shared buffer.
     steps_max: usize,
 }
@@ -102,11 +102,14 @@ impl Weight {
     }
 }
 
-/// The fused operations, for [`Matrix::Int8`].
+/// The fused operations, for rotated matrices.
 pub(super) struct Int8;
 
-fn of(matrix: &Matrix) -> &Weight {
-    let Matrix::Int8(weight) = matrix else { unreachable!("only INT8 weights are fused") };
+/// Returns the weight on the GPU, which copies a streamed one. Drop it before the next layer's.
+fn fetch(matrix: &Matrix) -> Weight {
+    let Operand::Int8(weight) = matrix.operand(DType::BF16) else {
+        unreachable!("only INT8 weights are fused")
+    };
     weight
 }
 
@@ -119,7 +122,7 @@ impl Fused<Cuda> for Int8 {
         head_norms: [RowNorm<Cuda>; 2],
         rope: &Rope<Cuda>,
     ) -> [Tensor<Cuda, 4>; 3] {
-        let (weight, [batch, tokens, _]) = (of(weight), x.dims());
+        let (weight, [batch, tokens, _]) = (fetch(weight), x.dims());
         let (width, [head_dim]) = (weight.d_out() / 3, head_norms[0].weight.dims());
         let heads = width / head_dim;
         // Values have the strides of a BF16 product's, so that both formats share cuDNN's plans.
@@ -143,20 +146,25 @@ impl Fused<Cuda> for Int8 {
         after: RowNorm<Cuda>,
         residual: Tensor<Cuda, 3>,
     ) -> Tensor<Cuda, 3> {
-        of(weight).project_onto(&Quantized::of(x, None, of(weight).group), &after, residual)
+        let weight = fetch(weight);
+        weight.project_onto(&Quantized::of(x, None, weight.group), &after, residual)
     }
 
     fn feed_forward(
         &self,
         x: Tensor<Cuda, 3>,
         before: RowNorm<Cuda>,
-        up_and_down: [&Matrix; 2],
+        [up, down]: [&Matrix; 2],
         after: RowNorm<Cuda>,
     ) -> Tensor<Cuda, 3> {
-        let [up, down] = up_and_down.map(of);
+        let down_group = down.rotation().expect("only INT8 weights are fused");
+        let up = fetch(up);
         let input = Quantized::of(x.clone(), Some(&before), up.group);
         let gated = Quantized::empty(&up.values, [input.tokens, up.d_out() / 2]);
-        up.multiply(&input, |sums| gated.fill(&sums, None, down.group));
-        down.project_onto(&gated, &after, x)
+        up.multiply(&input, |sums| gated.fill(&sums, None, down_group));
+
+        // Streamed weights take turns in one buffer.
+        drop(up);
+        fetch(down).project_onto(&gated, &after, x)
     }
 }

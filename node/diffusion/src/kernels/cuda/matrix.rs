@@ -78,6 +78,15 @@ impl Matrix {
         Self::Streamed(Streamed::stack(streamed))
     }
 
+    /// As [`PackedMatrix::rotation`].
+    pub(super) fn rotation(&self) -> Option<usize> {
+        match self {
+            Self::Dense(_) | Self::Packed(_) => None,
+            Self::Int8(weight) => Some(weight.group),
+            Self::Streamed(weight) => weight.rotation(),
+        }
+    }
+
     /// The weight for a product with activations of `dtype`. Drop it before the next layer's.
     pub(super) fn operand(&self, dtype: DType) -> Operand {
         match self {

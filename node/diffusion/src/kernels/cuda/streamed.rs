@@ -4,6 +4,7 @@
 //! that is not resident goes into the [shared buffer](super::matrix::buffer) before each product.
 //! Either way the product has the bytes of an uploaded weight's.
 
+use std::path::Path;
 use std::slice;
 use std::sync::{Arc, Mutex, Once, PoisonError};
 
@@ -22,6 +23,10 @@ use super::matrix::{ALIGNMENT, Matrix, buffer, some_rows};
 use super::widen::Part;
 use super::{Raw, tensor};
 use crate::weights::{Encoding, PackedMatrix};
+
+/// The GPU's device file in WSL2, and in its containers. Windows may let it pin as little as 0.5 GB,
+/// and CubeCL's own transfers need that memory.
+const WSL2_DEVICE: &str = "/dev/dxg";
 
 /// The weight of a linear layer, in the host's memory.
 #[derive(Debug, Clone)]
@@ -54,6 +59,11 @@ impl Streamed {
             "rotated matrices are not stacked"
         );
         Self { parts, device, residence: Arc::default() }
+    }
+
+    /// As [`PackedMatrix::rotation`].
+    pub(super) fn rotation(&self) -> Option<usize> {
+        self.parts[0].rotation
     }
 
     /// As [`super::Kernels::keep_resident`].
@@ -169,13 +179,17 @@ enum HostBytes {
         length: usize,
         client: ComputeClient<CudaRuntime>,
     },
-    /// Where the system pins no more, as WSL2 may.
+    /// In WSL2, and where the system pins no more.
     Pageable(Vec<u8>),
 }
 
 impl HostBytes {
     /// Joins some pieces.
     fn new(pieces: &[&[u8]], device: &CudaDevice) -> Self {
+        if Path::new(WSL2_DEVICE).exists() {
+            return Self::Pageable(pieces.concat());
+        }
+
         let (client, length) =
             (CudaRuntime::client(device), pieces.iter().map(|it| it.len()).sum());
         // SAFETY: the call only allocates, on the thread that has the context.
@@ -184,7 +198,7 @@ impl HostBytes {
         let Ok(address) = pinned else {
             static WARNING: Once = Once::new();
             WARNING.call_once(|| {
-                tracing::warn!("cannot pin the text encoder's host memory; new prompts are slower");
+                tracing::warn!("cannot pin host memory; streamed weights are copied more slowly");
             });
             return Self::Pageable(pieces.concat());
         };

@@ -1,11 +1,14 @@
 //! Which ControlNets are resident, and which files are refused.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use atelier_adapters::sample;
 use atelier_diffusion::synthetic::ControlLayout;
-use atelier_diffusion::{BeginError, Precision, Request};
+use atelier_diffusion::{
+    AnyPipeline, BackendChoice, BeginError, LoadSettings, ModelSource, Precision, PrecisionChoice,
+    Request, Watch,
+};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
@@ -35,6 +38,31 @@ fn a_resident_controlnet_is_kept_and_the_others_are_freed() {
     let error = model.set_controlnets(&[old], &mut |_, _| {}).expect_err("freed, and deleted");
     assert!(error.is_transient(), "{error}");
     assert_refused(&model, &request, &controlled(&request, |_| {}), "only 0 are");
+}
+
+#[test]
+fn a_model_without_digests_shows_every_byte_and_reports_no_files() {
+    let source = ModelSource::of_directory(&golden().join("pipeline")).expect("a model");
+    let settings = LoadSettings { backend: BackendChoice::Cpu, ..LoadSettings::default() };
+    let folder = TempDir::new().expect("a temporary folder");
+    let paths = [controlnet(&folder, source.config(), ControlLayout::Lite)];
+    let request = request("a fox");
+
+    let [with, without] = [AnyPipeline::load_in, AnyPipeline::load_without_digests].map(|load| {
+        let mut seen = Vec::new();
+        let mut see = |_: &Path, bytes: &[u8]| seen.extend_from_slice(bytes);
+        let watch = &mut Watch { progress: &mut |_| {}, bytes: Some(&mut see) };
+        let mut model = load(&settings, PrecisionChoice::Auto, &source, watch).expect("a model");
+        let files = model.set_controlnets(&paths, &mut |_, _| {}).expect("a ControlNet");
+        model.set_controlnets(&paths, &mut |_, _| panic!("nothing is read")).expect("it is kept");
+
+        let mut run = model.begin_with(&request, &controlled(&request, |_| {})).expect("valid");
+        run.step().expect("a finite step");
+        ([model.files().is_empty(), files.is_empty()], (seen, run.latents()))
+    });
+
+    assert_eq!([with.0, without.0], [[false; 2], [true; 2]]);
+    assert!(with.1 == without.1);
 }
 
 #[test]

@@ -59,8 +59,8 @@ pub(super) const FIELDS: &[Field] = &[
         kind: super::Kind::Text,
         expected: "auto, f32, bf16, q8_0 or int8",
         doc: "How weights are stored in memory. auto uses f32 for small models, else the files' own type\n\
-              (bf16 for f32 files) if it fits, else q8_0. int8 also multiplies in 8 bits, for\n\
-              speed. Each precision gives slightly different images.",
+              (bf16 for f32 files) if it fits, else int8 on most GPUs, else q8_0. int8 also\n\
+              multiplies in 8 bits, for speed. Each precision gives slightly different images.",
         set: |config, text| {
             config.is_int8 = text == INT8;
             let parsed =
