@@ -1,14 +1,17 @@
-//! `atelierd download`, and the progress bar that it shares with `plan` and `files`.
+//! `atelierd download`, and the progress bar and log that it shares with `plan` and `files`.
 
 use std::io::{self, IsTerminal};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use atelier_diffusion::ModelPaths;
 use atelier_peer::config::HubId;
 use indicatif::{DecimalBytes, ProgressBar, ProgressStyle};
 
-use crate::hub::{Hub, Part, Progress};
+use crate::hub::{Hub, HubError, Part, Progress};
+use crate::locate::locate;
 
 const TEMPLATE: &str =
     "downloading {wide_bar} {decimal_bytes}/{decimal_total_bytes} {decimal_bytes_per_sec} {eta}";
@@ -20,10 +23,39 @@ const LINE_PAUSE: Duration = Duration::from_secs(10);
 /// # Errors
 /// The download fails; the message gives the remedy.
 pub(crate) fn run(id: &HubId) -> Result<ExitCode> {
-    let (hub, part) = (Hub::from_environment(), Part::Model { except: Vec::new() });
-    let path = with_progress_bar(|progress| hub.update(id, &part, progress));
+    log_to_stderr();
+    let path = with_progress_bar(|progress| update(id, progress));
     println!("{}", path.with_context(|| format!("cannot download {id}"))?.display());
     Ok(ExitCode::SUCCESS)
+}
+
+/// Downloads what `--model` needs for this id.
+fn update(id: &HubId, progress: Progress) -> Result<PathBuf, HubError> {
+    let mut hub = Hub::from_environment();
+    hub.refresh(id, progress)?;
+
+    let given = ModelPaths { model: Some(format!("hf://{id}").into()), ..ModelPaths::default() };
+    let located = locate(&mut hub, &given, &|_| Ok(()), progress);
+    let missing = match located.map_err(anyhow::Error::downcast::<HubError>) {
+        // The id may name something other than a model, such as a LoRA.
+        Ok(_) | Err(Err(_)) => None,
+        // The user may have the other components already.
+        Err(Ok(error @ (HubError::Unavailable(_) | HubError::Offline { .. }))) => Some(error),
+        Err(Ok(error)) => return Err(error),
+    };
+
+    hub.download(progress)?;
+    let found = hub.get(id, &Part::Model { except: Vec::new() }, progress)?;
+    if let Some(error) = missing {
+        tracing::warn!(%error, "the model needs a component that could not be downloaded");
+    }
+    Ok(found.path())
+}
+
+/// Shows warnings, such as a skipped file or a rate limit, and which files were chosen.
+pub(crate) fn log_to_stderr() {
+    let log = tracing_subscriber::fmt().with_env_filter("warn,atelierd::locate=info");
+    log.with_ansi(false).without_time().with_target(false).with_writer(io::stderr).init();
 }
 
 /// Runs `work` and shows its downloads on standard error. Shows nothing if it downloads nothing.

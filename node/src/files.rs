@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::cli::Files;
 use crate::model::{self, ManifestBuilder};
-use crate::{bucket, locate};
+use crate::{bucket, download, locate};
 
 #[derive(Serialize)]
 struct Report<'a> {
@@ -41,7 +41,9 @@ pub(crate) fn run(arguments: &Files) -> Result<ExitCode> {
             *path = bucket::download(url, &arguments.sources()?)?;
         }
     }
-    let source = locate::in_foreground(&paths)?;
+
+    download::log_to_stderr();
+    let source = locate::in_foreground(&paths, &|_| Ok(()))?;
     source.check()?;
     let family = model::family(&source);
     // An uploaded version keeps exactly its files, and so its id.

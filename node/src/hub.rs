@@ -1,17 +1,24 @@
 //! Gets models from the Hugging Face hub, through the cache that `huggingface_hub` uses.
 //!
 //! ```text
-//!  id ─▶ api: commit, file list ─▶ select: needed files ─▶ blob: download ─▶ cache: links, ref
+//!  id ─▶ api: commit, file list ─▶ select, variant: needed files ─▶ remote ─▶ outline: headers
+//!                                                                     ▼
+//!                             cache: links, ref ◀─ blob: one file ◀─ transfer: four at once
 //! ```
 //!
-//! Knows repositories and files, and nothing about their contents.
+//! Knows repositories and files, and of their contents only where the header is.
 
 mod api;
 mod blob;
 mod cache;
+mod outline;
+mod remote;
+mod retry;
 mod select;
+mod transfer;
+mod variant;
 
-pub(crate) use select::Part;
+pub(crate) use select::{Found, Part};
 
 use std::ffi::OsString;
 use std::io;
@@ -19,10 +26,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use atelier_peer::config::HubId;
-use indicatif::DecimalBytes;
+use tempfile::TempDir;
 
 use api::Api;
 use cache::Repository;
+use remote::Remote;
 
 const DEFAULT_ENDPOINT: &str = "https://huggingface.co";
 /// Seconds without data before a request is retried. The limit is below the node's start timeout.
@@ -46,12 +54,24 @@ pub(crate) enum HubError {
     /// A retry may help.
     #[error("{0}; check the network and HF_ENDPOINT, then retry: the download resumes")]
     Transient(String),
+    /// A retry may help after so many seconds.
+    #[error("{reason}; retry later: the download resumes")]
+    Busy { reason: String, wait_s: u64 },
+    /// The hub lacks what was named, or denies access to it.
+    #[error("{0}")]
+    Unavailable(String),
     /// A retry will not help.
     #[error("{0}")]
     Permanent(String),
     /// The cache cannot be written.
     #[error("cannot write {}: {error}; set HF_HOME to a writable directory with enough space", path.display())]
     Cache { path: PathBuf, error: io::Error },
+    /// An outline cannot be written; the download is still possible.
+    #[error("cannot write a temporary file: {0}; set TMPDIR to a writable directory")]
+    Outline(io::Error),
+    /// Another file of the same transfer failed.
+    #[error("the download was cancelled")]
+    Cancelled,
 }
 
 impl HubError {
@@ -66,6 +86,12 @@ pub(crate) struct Hub {
     home: Option<PathBuf>,
     cache: Option<PathBuf>,
     is_offline: bool,
+    /// The commits that were listed. They take precedence over the cache.
+    remotes: Vec<Remote>,
+    /// Holds the outlines, outside the cache.
+    outlines: Option<TempDir>,
+    /// Whether weights wait for [`Hub::download`].
+    defers_weights: bool,
 }
 
 /// Returns `HF_HOME` or its default.
@@ -87,78 +113,90 @@ impl Hub {
             cache: cache.or_else(|| Some(home.as_ref()?.join("hub"))),
             home,
             is_offline: ["1", "on", "yes", "true"].contains(&offline.as_str()),
+            remotes: Vec::new(),
+            outlines: None,
+            defers_weights: true,
         }
     }
 
-    /// Returns the local path of a part of a repository. A complete cached snapshot is used
-    /// without the network.
+    /// Finds a part of a repository. A complete cached snapshot is used without the network.
+    ///
+    /// Until [`Hub::download`] is called, missing weights are only [outlines](outline).
     ///
     /// # Errors
     /// See [`HubError`]. Finished and partial downloads are kept for the next call.
     pub(crate) fn get(
-        &self,
+        &mut self,
         id: &HubId,
         part: &Part,
         progress: Progress,
-    ) -> Result<PathBuf, HubError> {
-        let repository = self.repository(id)?;
-        match repository.cached(id, part) {
-            Some(path) => Ok(path),
-            None if self.is_offline => Err(HubError::Offline { cache: repository.folder }),
-            None => self.download(&repository, id, part, progress),
+    ) -> Result<Found, HubError> {
+        if !self.remotes.iter().any(|remote| remote.is_named_by(id)) {
+            let repository = self.repository(id)?;
+            match repository.cached(id, part) {
+                Some(found) => return Ok(found),
+                None if self.is_offline => {
+                    return Err(HubError::Offline { cache: repository.folder });
+                }
+                None => self.refresh(id, progress)?,
+            }
         }
+
+        let remote = self.remotes.iter_mut().find(|remote| remote.is_named_by(id));
+        let remote = remote.expect("it was listed");
+        let mut found = remote.want(id, part)?;
+        if !self.defers_weights {
+            self.download(progress)?;
+            return Ok(found);
+        }
+
+        let outlines = match &mut self.outlines {
+            Some(outlines) => outlines,
+            none => {
+                none.insert(TempDir::with_prefix("atelier-headers-").map_err(HubError::Outline)?)
+            }
+        };
+        found.snapshot = outlines.path().join(&id.repository).join(&found.commit);
+        remote.outline(&found.snapshot, progress)?;
+        Ok(found)
     }
 
-    /// Like [`Hub::get`], but asks the hub for the revision's current commit unless offline.
+    /// Makes [`Hub::get`] use the revision's current commit instead of the cached one, unless offline.
     ///
     /// # Errors
     /// As [`Hub::get`].
-    pub(crate) fn update(
-        &self,
-        id: &HubId,
-        part: &Part,
-        progress: Progress,
-    ) -> Result<PathBuf, HubError> {
-        match self.is_offline {
-            true => self.get(id, part, progress),
-            false => self.download(&self.repository(id)?, id, part, progress),
+    pub(crate) fn refresh(&mut self, id: &HubId, progress: Progress) -> Result<(), HubError> {
+        if self.is_offline {
+            return Ok(());
         }
+
+        let timeout_s = text("HF_HUB_DOWNLOAD_TIMEOUT").and_then(|text| text.parse().ok());
+        let timeout_s = timeout_s.unwrap_or(TIMEOUT_S_DEFAULT).clamp(1, TIMEOUT_S_MAX);
+        let api = Api::new(&self.endpoint, self.token(), Duration::from_secs(timeout_s), id)?;
+        self.remotes.push(Remote::list(api, self.repository(id)?, progress)?);
+        Ok(())
+    }
+
+    /// Returns whether [`Hub::get`] may have returned outlines.
+    pub(crate) fn has_pending_downloads(&self) -> bool {
+        self.defers_weights && !self.remotes.is_empty()
+    }
+
+    /// Deletes the outlines, and downloads every file that [`Hub::get`] was asked for.
+    ///
+    /// # Errors
+    /// As [`Hub::get`].
+    pub(crate) fn download(&mut self, progress: Progress) -> Result<(), HubError> {
+        self.defers_weights = false;
+        self.outlines = None;
+
+        transfer::run(self.remotes.iter().flat_map(Remote::downloads).collect(), progress)?;
+        self.remotes.iter().try_for_each(Remote::publish)
     }
 
     fn repository(&self, id: &HubId) -> Result<Repository, HubError> {
         let unknown = || HubError::Permanent("HOME is not set; set HF_HOME".to_owned());
         Ok(Repository::new(self.cache.as_deref().ok_or_else(unknown)?, &id.repository))
-    }
-
-    fn download(
-        &self,
-        repository: &Repository,
-        id: &HubId,
-        part: &Part,
-        progress: Progress,
-    ) -> Result<PathBuf, HubError> {
-        let timeout_s = text("HF_HUB_DOWNLOAD_TIMEOUT").and_then(|text| text.parse().ok());
-        let timeout_s = timeout_s.unwrap_or(TIMEOUT_S_DEFAULT).clamp(1, TIMEOUT_S_MAX);
-        let api = Api::new(&self.endpoint, self.token(), Duration::from_secs(timeout_s), id)?;
-        let commit = api.commit(progress)?;
-        let tree = api.tree(&commit, progress)?;
-        let names: Vec<&str> = tree.keys().map(String::as_str).collect();
-        let selection = select::select(&names, id, part).map_err(HubError::Permanent)?;
-        let files = || selection.files.iter().map(|name| (*name, &tree[*name]));
-
-        repository.create(&commit)?;
-        let total = files().fold(0, |sum: u64, (_, file)| sum.saturating_add(file.size));
-        let present = files().map(|(_, file)| blob::bytes_present(repository, file)).sum();
-        check_space(&repository.folder, total.saturating_sub(present))?;
-        let mut done = 0;
-        for (name, file) in files() {
-            let download = blob::Download { api: &api, repository, commit: &commit, name, file };
-            download.run(&mut |bytes| progress(done + bytes, total))?;
-            repository.link(&commit, name, file)?;
-            done += file.size;
-        }
-        repository.publish(&id.revision, &commit, &tree)?;
-        Ok(selection.path_in(repository.snapshot(&commit)))
     }
 
     fn token(&self) -> Option<String> {
@@ -170,21 +208,6 @@ impl Hub {
         let token = text("HF_TOKEN").or_else(|| text("HUGGING_FACE_HUB_TOKEN")).or_else(stored)?;
         Some(token.trim().to_owned()).filter(|token| !token.is_empty())
     }
-}
-
-fn check_space(folder: &Path, needed: u64) -> Result<(), HubError> {
-    // Some network file systems report no size; a full one still fails the write.
-    let Some(disk) = rustix::fs::statvfs(folder).ok().filter(|disk| disk.f_blocks > 0) else {
-        return Ok(());
-    };
-    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-    if needed <= free {
-        return Ok(());
-    }
-    let (needed, free, folder) = (DecimalBytes(needed), DecimalBytes(free), folder.display());
-    Err(HubError::Permanent(format!(
-        "the download needs {needed}, but {folder} has {free} free; free some space or set HF_HOME to a larger disk"
-    )))
 }
 
 fn variable(name: &str) -> Option<OsString> {

@@ -4,15 +4,16 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Error, Result};
+use atelier_diffusion::cuda::{self, Search};
 use atelier_diffusion::{
     AnyPipeline, BackendChoice, Estimate, LoadSettings, ModelPaths, ModelSource, Placement,
 };
-use atelier_peer::config::{Backend, Config, EngineSettings, Faults, TextEncoder};
+use atelier_peer::config::{Backend, Config, Devices, EngineSettings, Faults, TextEncoder};
 use indicatif::DecimalBytes;
 use serde::Serialize;
 
 use crate::cli::Plan;
-use crate::{devices, locate};
+use crate::{devices, download, locate, startup};
 
 /// The output of `--json`.
 #[derive(Serialize)]
@@ -23,6 +24,8 @@ struct Report<'a> {
     engine_bytes: u64,
     available_bytes: Option<u64>,
     engines: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cuda: Option<&'a Search>,
 }
 
 /// Prints the plan.
@@ -35,18 +38,44 @@ pub(crate) fn run(arguments: &Plan) -> Result<ExitCode> {
     if !faults.is_empty() {
         return Err(Faults(faults).into());
     }
-    let (engine, precision) = (&config.engine, config.precision().parse().map_err(Error::msg)?);
-    let source = locate::in_foreground(&paths(engine))?;
+
+    // The search may execute the program again, so it comes before any output or download.
+    let engine = &config.engine;
+    let is_cpu = engine.backend == Backend::Cpu || matches!(engine.devices, Devices::Cpu(_));
+    let search = if is_cpu { None } else { cuda::enter() };
+
+    devices::plan_as_first_engine(engine);
     let (backend, gpus) = devices::backend_and_gpus(engine);
-    let settings = load_settings(backend, engine.text_encoder);
-    let estimate = AnyPipeline::estimate_in(&settings, precision, &source)?;
-    let report = Report::new(&estimate, gpus as u64);
+    let (source, estimate) = locate_and_estimate(&config, backend)
+        .inspect_err(|_| eprint!("{}", search_lines(search)))?;
+
+    let report = Report { cuda: search, ..Report::new(&estimate, gpus as u64) };
     if arguments.json {
         println!("{}", serde_json::to_string(&report)?);
     } else {
         report.print(&source);
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn locate_and_estimate(config: &Config, backend: Backend) -> Result<(ModelSource, Estimate)> {
+    download::log_to_stderr();
+    let precision = config.precision().parse().map_err(Error::msg)?;
+    let settings = load_settings(backend, config.engine.text_encoder);
+    startup::check_device(&settings)?;
+
+    let estimate = |source: &ModelSource| AnyPipeline::estimate_in(&settings, precision, source);
+    let source =
+        locate::in_foreground(&paths(&config.engine), &|outline| estimate(outline).map(drop))?;
+    let estimate = estimate(&source)?;
+    Ok((source, estimate))
+}
+
+/// Formats what the search for CUDA found and rejected, under its label.
+fn search_lines(search: Option<&Search>) -> String {
+    let text = search.map(Search::to_string).unwrap_or_default();
+    let labels = std::iter::once("cuda").chain(std::iter::repeat(""));
+    labels.zip(text.lines()).map(|(label, line)| format!("{label:<11}{line}\n")).collect()
 }
 
 impl<'a> Report<'a> {
@@ -66,6 +95,7 @@ impl<'a> Report<'a> {
             engine_bytes,
             available_bytes,
             engines: engines.max(1),
+            cuda: None,
         }
     }
 
@@ -74,6 +104,7 @@ impl<'a> Report<'a> {
             let bytes = DecimalBytes(file.metadata().map_or(0, |metadata| metadata.len()));
             println!("{:<11}{} ({bytes})", if number == 0 { "files" } else { "" }, file.display());
         }
+        print!("{}", search_lines(self.cuda));
         match self.gpus {
             0 => println!("device     {}", self.device),
             gpus => println!("device     {} ({gpus} visible)", self.device),

@@ -8,11 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use atelier_diffusion::{
-    AnyPipeline, LoadProgress, LoadSettings, ModelPaths, ModelSource, PrecisionChoice, Watch,
+    AnyPipeline, BackendChoice, LoadError, LoadProgress, LoadSettings, ModelPaths, ModelSource,
+    PrecisionChoice, Watch, cuda,
 };
 use atelier_engine::process::EngineServer;
 
 use crate::cli::Engine;
+use crate::hub::Hub;
 use crate::locate;
 use crate::model::{self, ManifestBuilder};
 
@@ -40,22 +42,30 @@ impl<'a, W: Write> Startup<'a, W> {
     /// Locates or downloads a model and loads it.
     ///
     /// # Errors
-    /// The model is missing, damaged, unsupported or too large.
+    /// The device is unusable, or the model is missing, damaged, unsupported or too large.
     pub(crate) fn load(
         &mut self,
         arguments: &Engine,
         settings: &LoadSettings,
     ) -> Result<(AnyPipeline, ModelSource, ManifestBuilder)> {
+        // A worker takes the first frame to mean that the device is usable.
+        check_device(settings)?;
+        self.send(0, 0);
+
         let paths = match &arguments.stored {
             // Absolute, so that no path in it is taken for a hub id.
             Some(directory) => ModelPaths::of_copy(&std::path::absolute(directory)?),
             None => arguments.model.paths(),
         };
-        let source = locate::locate(&paths, &mut |bytes, total| {
-            if self.advance(bytes, total) {
-                tracing::info!(bytes, total, "downloading the model");
-            }
-        });
+        let check = |outline: &_| {
+            AnyPipeline::estimate_in(settings, arguments.precision, outline).map(drop)
+        };
+        let source =
+            locate::locate(&mut Hub::from_environment(), &paths, &check, &mut |bytes, total| {
+                if self.advance(bytes, total) {
+                    tracing::info!(bytes, total, "downloading the model");
+                }
+            });
         let source = source.context("cannot load the model")?;
         let stored = arguments.stored.as_deref().map(model::stored_files);
         let files = stored.as_deref().unwrap_or(source.portable_files());
@@ -97,9 +107,13 @@ impl<'a, W: Write> Startup<'a, W> {
         };
         let mut see = |path: &Path, bytes: &[u8]| manifest.see(path, bytes);
         let mut watch = Watch { progress: &mut progress, bytes: Some(&mut see) };
-        let pipeline = AnyPipeline::load_in(settings, precision, source, &mut watch)
-            .with_context(|| format!("cannot load the model in {}", source.root().display()))?;
-        log_files(&pipeline, begun.elapsed());
+        let pipeline =
+            AnyPipeline::load_without_digests(settings, precision, source, &mut watch)
+                .with_context(|| format!("cannot load the model in {}", source.root().display()))?;
+
+        let elapsed_ms = begun.elapsed().as_millis() as u64;
+        let mb_per_second = total as f64 / 1e6 / begun.elapsed().as_secs_f64();
+        tracing::info!(bytes = total, elapsed_ms, mb_per_second, "weights loaded");
         Ok(pipeline)
     }
 
@@ -132,12 +146,12 @@ impl<'a, W: Write> Startup<'a, W> {
     }
 }
 
-fn log_files(pipeline: &AnyPipeline, elapsed: Duration) {
-    let bytes = pipeline.files().iter().map(|file| file.bytes).sum::<u64>();
-    let mb_per_second = bytes as f64 / 1e6 / elapsed.as_secs_f64();
-    tracing::info!(bytes, elapsed_ms = elapsed.as_millis() as u64, mb_per_second, "weights loaded");
-    for file in pipeline.files() {
-        let sha256: String = file.sha256.iter().map(|byte| format!("{byte:02x}")).collect();
-        tracing::info!(file = %file.path.display(), bytes = file.bytes, sha256, "file of weights");
+/// Refuses a GPU that is required and unusable. Needs no model.
+pub(crate) fn check_device(settings: &LoadSettings) -> Result<(), LoadError> {
+    if settings.backend == BackendChoice::Cuda
+        && let Some(reason) = cuda::unusable()
+    {
+        return Err(LoadError::Device(format!("{reason}; use the backend cpu, or auto")));
     }
+    Ok(())
 }

@@ -5,25 +5,26 @@
 
 use std::collections::BTreeMap;
 use std::io::Read;
+use std::ops::Range;
 use std::time::Duration;
 
 use atelier_peer::config::HubId;
 use reqwest::blocking::{Client, Response};
-use reqwest::header::{LINK, LOCATION, RANGE};
+use reqwest::header::{LINK, LOCATION, RANGE, RETRY_AFTER};
 use reqwest::redirect::Policy;
 use reqwest::{StatusCode, Url};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::retry::{reset_s, retried};
 use super::{HubError, Progress};
 
 const REDIRECTS_MAX: usize = 10;
 /// Pages of a file list, each with up to 1,000 entries.
 const PAGES_MAX: usize = 100;
 const JSON_BYTES_MAX: u64 = 16 << 20;
-/// Retries in a row without progress. The pause doubles each time.
-const RETRIES_MAX: u32 = 5;
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Between two progress reports while a response is read into memory.
+const PIECE_BYTES: u64 = 64 << 10;
 
 /// The files of a commit by path.
 pub(super) type Tree = BTreeMap<String, RemoteFile>;
@@ -55,11 +56,19 @@ struct Revision {
 }
 
 #[derive(Deserialize)]
-struct Listed {
-    #[serde(rename = "type")]
-    kind: String,
-    path: String,
+struct Siblings {
     #[serde(default)]
+    siblings: Vec<Listed>,
+}
+
+/// An entry of a tree or, with the aliases, of [`Siblings`].
+#[derive(Deserialize)]
+struct Listed {
+    #[serde(default, rename = "type")]
+    kind: String,
+    #[serde(alias = "rfilename")]
+    path: String,
+    #[serde(default, alias = "blobId")]
     oid: String,
     #[serde(default)]
     size: u64,
@@ -70,23 +79,24 @@ struct Listed {
 
 #[derive(Deserialize)]
 struct Lfs {
-    oid: String,
+    oid: Option<String>,
+    sha256: Option<String>,
 }
 
 /// A client for one repository.
-pub(super) struct Api<'a> {
+pub(super) struct Api {
     client: Client,
     endpoint: Url,
     token: Option<String>,
-    id: &'a HubId,
+    pub(super) id: HubId,
 }
 
-impl<'a> Api<'a> {
+impl Api {
     pub(super) fn new(
         endpoint: &str,
         token: Option<String>,
         timeout: Duration,
-        id: &'a HubId,
+        id: &HubId,
     ) -> Result<Self, HubError> {
         let url = Url::parse(endpoint).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
         let endpoint = url.ok_or_else(|| {
@@ -99,7 +109,7 @@ impl<'a> Api<'a> {
         let client = client.build().map_err(|error| {
             HubError::Permanent(format!("cannot set up HTTPS: {}", described(error)))
         })?;
-        Ok(Api { client, endpoint, token, id })
+        Ok(Api { client, endpoint, token, id: id.clone() })
     }
 
     /// Resolves the id's revision to a commit.
@@ -115,7 +125,10 @@ impl<'a> Api<'a> {
         url.set_query(Some("recursive=true"));
         let mut tree = Tree::new();
         for _ in 0..PAGES_MAX {
-            let (page, next): (Vec<Listed>, _) = self.json(&url, progress)?;
+            let (page, next): (Vec<Listed>, _) = match self.json(&url, progress) {
+                Err(HubError::Unavailable(_)) => return self.siblings(commit, progress),
+                page => page?,
+            };
             for listed in page.into_iter().filter(|listed| listed.kind == "file") {
                 let (path, file) = validated(listed)?;
                 tree.insert(path, file);
@@ -126,9 +139,48 @@ impl<'a> Api<'a> {
         Err(HubError::Permanent(format!("the file list has more than {PAGES_MAX} pages")))
     }
 
+    /// Lists the files on a mirror that has no route for trees.
+    fn siblings(&self, commit: &str, progress: Progress) -> Result<Tree, HubError> {
+        let mut url = self.url(&["api", "models"], ["revision", commit]);
+        url.set_query(Some("blobs=true"));
+        let (Siblings { siblings }, _) = self.json(&url, progress)?;
+
+        if siblings.iter().all(|listed| listed.oid.is_empty()) {
+            return Err(HubError::Permanent(format!(
+                "{} has {}, but does not list its files with their digests; set HF_ENDPOINT to another mirror, or download the model with another tool and pass its directory",
+                host(&url),
+                self.id.repository
+            )));
+        }
+        siblings.into_iter().map(validated).collect()
+    }
+
     /// Requests a file from `offset` on. A server that ignores the range sends all of it with 200.
     pub(super) fn file(&self, commit: &str, name: &str, offset: u64) -> Result<Response, HubError> {
-        self.get(self.url(&[], ["resolve", commit].into_iter().chain(name.split('/'))), offset)
+        let range = (offset > 0).then(|| format!("bytes={offset}-"));
+        self.get(self.file_url(commit, name), range.as_deref())
+    }
+
+    /// Reads a non-empty range of a file. Returns nothing if the server cannot skip to its start.
+    pub(super) fn range(
+        &self,
+        commit: &str,
+        name: &str,
+        range: Range<u64>,
+        progress: Progress,
+    ) -> Result<Vec<u8>, HubError> {
+        let header = format!("bytes={}-{}", range.start, range.end - 1);
+        retried(progress, |progress| {
+            let response = self.get(self.file_url(commit, name), Some(&header))?;
+            if range.start > 0 && response.status() != StatusCode::PARTIAL_CONTENT {
+                return Ok(Vec::new());
+            }
+            body(response, range.end - range.start, progress)
+        })
+    }
+
+    fn file_url(&self, commit: &str, name: &str) -> Url {
+        self.url(&[], ["resolve", commit].into_iter().chain(name.split('/')))
     }
 
     /// Percent-encodes `before`, the repository and `after` as path segments.
@@ -149,20 +201,10 @@ impl<'a> Api<'a> {
         url: &Url,
         progress: Progress,
     ) -> Result<(T, Option<Url>), HubError> {
-        let mut retries = Retries::default();
-        let (body, next) = loop {
-            progress(0, 0);
-            let attempt = self.get(url.clone(), 0).and_then(|response| {
-                let (next, mut body) = (next_page(&response), Vec::new());
-                let read = response.take(JSON_BYTES_MAX).read_to_end(&mut body);
-                read.map_err(|error| HubError::Transient(described(error)))?;
-                Ok((body, next))
-            });
-            match attempt {
-                Ok(page) => break page,
-                Err(error) => retries.wait_or_fail(error)?,
-            }
-        };
+        let (next, body) = retried(progress, |progress| {
+            let response = self.get(url.clone(), None)?;
+            Ok((next_page(&response), body(response, JSON_BYTES_MAX, progress)?))
+        })?;
         let document = serde_json::from_slice(&body).map_err(|error| {
             let host = host(url);
             HubError::Permanent(format!(
@@ -172,7 +214,7 @@ impl<'a> Api<'a> {
         Ok((document, next))
     }
 
-    fn get(&self, mut url: Url, offset: u64) -> Result<Response, HubError> {
+    fn get(&self, mut url: Url, range: Option<&str>) -> Result<Response, HubError> {
         for _ in 0..=REDIRECTS_MAX {
             let mut request = self.client.get(url.clone());
             if let Some(token) = &self.token
@@ -180,8 +222,8 @@ impl<'a> Api<'a> {
             {
                 request = request.bearer_auth(token);
             }
-            if offset > 0 {
-                request = request.header(RANGE, format!("bytes={offset}-"));
+            if let Some(range) = range {
+                request = request.header(RANGE, range);
             }
             // The URL of a redirect carries a signature, which must not reach the log.
             let response = request.send().map_err(|error| {
@@ -199,17 +241,18 @@ impl<'a> Api<'a> {
     }
 
     fn refusal(&self, response: &Response) -> HubError {
-        let HubId { repository, revision, .. } = self.id;
+        let HubId { repository, revision, .. } = &self.id;
         let status = response.status();
         let reply = format!("{} returned {status}", host(response.url()));
+        if let Some(error) = self.retryable(response, &reply) {
+            return error;
+        }
+
         let token = match self.token {
             Some(_) => "check that the token (HF_TOKEN) has access",
             None => "set HF_TOKEN",
         };
-        let is_busy =
-            [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status);
         let remedy = match (header(response, "x-error-code"), status.as_u16()) {
-            _ if is_busy || status.is_server_error() => return HubError::Transient(reply),
             (Some("RevisionNotFound"), _) => format!("{repository} has no revision {revision}"),
             (Some("GatedRepo"), _) => {
                 format!("accept the terms of {repository} on the hub and {token}")
@@ -220,24 +263,46 @@ impl<'a> Api<'a> {
             }
             _ => "check HF_ENDPOINT".to_owned(),
         };
-        HubError::Permanent(format!("{reply}; {remedy}"))
+        HubError::Unavailable(format!("{reply}; {remedy}"))
+    }
+
+    /// Returns the error for a refusal that may pass.
+    fn retryable(&self, response: &Response, reply: &str) -> Option<HubError> {
+        let status = response.status();
+        let is_limited = status == StatusCode::TOO_MANY_REQUESTS;
+        // A CDN refuses a signature that has expired, and a retry gets a new one from the hub.
+        let is_from_cdn = response.url().origin() != self.endpoint.origin()
+            && header(response, "x-error-code").is_none();
+        let is_expired = is_from_cdn && status == StatusCode::FORBIDDEN;
+        let is_outage = status == StatusCode::REQUEST_TIMEOUT || status.is_server_error();
+        if !(is_limited || is_expired || is_outage) {
+            return None;
+        }
+
+        let retry_after = header(response, RETRY_AFTER.as_str()).and_then(|text| text.parse().ok());
+        let wait_s = header(response, "ratelimit").and_then(reset_s).max(retry_after);
+        let mut reason = match wait_s {
+            Some(wait_s) => format!("{reply} and asks to wait {wait_s} s"),
+            None if is_limited => reply.to_owned(),
+            None => return Some(HubError::Transient(reply.to_owned())),
+        };
+        if is_limited && self.token.is_none() {
+            reason += "; set HF_TOKEN for a higher rate limit";
+        }
+        Some(HubError::Busy { reason, wait_s: wait_s.unwrap_or(0) })
     }
 }
 
-/// Counts transient failures in a row.
-#[derive(Default)]
-pub(super) struct Retries(u32);
-
-impl Retries {
-    /// Sleeps before the next attempt, or returns the error if there is none.
-    pub(super) fn wait_or_fail(&mut self, error: HubError) -> Result<(), HubError> {
-        let (HubError::Transient(reason), 0..RETRIES_MAX) = (&error, self.0) else {
-            return Err(error);
-        };
-        tracing::warn!(reason, "hub request failed; retrying");
-        std::thread::sleep(RETRY_PAUSE * 2_u32.pow(self.0));
-        self.0 += 1;
-        Ok(())
+/// Reads the first `bytes_max` bytes of a response.
+fn body(response: Response, bytes_max: u64, progress: Progress) -> Result<Vec<u8>, HubError> {
+    let mut rest = response.take(bytes_max);
+    let mut body = Vec::new();
+    loop {
+        match rest.by_ref().take(PIECE_BYTES).read_to_end(&mut body) {
+            Ok(0) => return Ok(body),
+            Ok(_) => progress(0, 0),
+            Err(error) => return Err(HubError::Transient(described(error))),
+        }
     }
 }
 
@@ -253,7 +318,8 @@ pub(super) fn described(error: impl Into<anyhow::Error>) -> String {
 
 fn validated(listed: Listed) -> Result<(String, RemoteFile), HubError> {
     let Listed { path, oid: blob_id, size, lfs, xet_hash, .. } = listed;
-    let (lfs_sha256, lfs_size) = lfs.map(|lfs| (lfs.oid, size)).unzip();
+    let (lfs_sha256, lfs_size) =
+        lfs.map(|lfs| (lfs.oid.or(lfs.sha256).unwrap_or_default(), size)).unzip();
     let file = RemoteFile { size, blob_id, lfs_sha256, lfs_size, xet_hash };
     if !HubId::is_safe_path(&path) {
         return Err(invalid("path", &path));

@@ -1,7 +1,7 @@
 //! Downloads one file into the cache: under a lock, resumable, and verified before it gets its name.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,15 +9,16 @@ use reqwest::StatusCode;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
 use super::HubError;
-use super::api::{Api, RemoteFile, Retries, described};
+use super::api::{Api, RemoteFile, described};
 use super::cache::Repository;
+use super::retry::Retries;
 
 const PIECE_BYTES: usize = 1 << 20;
 /// Between two attempts to take a lock that another process holds.
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
 
-/// Receives the bytes of this file that are done.
-type Progress<'a> = &'a mut dyn FnMut(u64);
+/// Receives the bytes of this file that are done. An error cancels the download.
+type Progress<'a> = &'a mut dyn FnMut(u64) -> Result<(), HubError>;
 
 /// Returns how much of a file is in the cache, finished or not.
 pub(super) fn bytes_present(repository: &Repository, file: &RemoteFile) -> u64 {
@@ -27,7 +28,7 @@ pub(super) fn bytes_present(repository: &Repository, file: &RemoteFile) -> u64 {
 
 /// One file to get.
 pub(super) struct Download<'a> {
-    pub(super) api: &'a Api<'a>,
+    pub(super) api: &'a Api,
     pub(super) repository: &'a Repository,
     pub(super) commit: &'a str,
     pub(super) name: &'a str,
@@ -38,20 +39,18 @@ impl Download<'_> {
     /// Makes sure that the file's blob exists.
     pub(super) fn run(&self, progress: Progress) -> Result<(), HubError> {
         let blob = self.repository.blob(self.file);
-        let is_cached = || blob.metadata().is_ok_and(|found| found.len() == self.file.size);
-        if is_cached() {
+        if self.is_cached() {
             return Ok(());
         }
         let _lock = self.lock(progress)?;
-        if is_cached() {
+        if self.is_cached() {
             return Ok(());
         }
         let path = self.repository.partial(self.file);
         let mut digest = String::new();
         // A mismatch may come from what a crash left on the disk, so it gets one fresh attempt.
         for _ in 0..2 {
-            let partial = Partial::open(path.clone(), self.file, progress);
-            let mut partial = partial.map_err(HubError::cache(&path))?;
+            let mut partial = Partial::open(path.clone(), self.file, progress)?;
             self.fill(&mut partial, progress)?;
             digest = partial.hash.finish().as_ref().iter().map(|b| format!("{b:02x}")).collect();
             if digest == self.file.digest() {
@@ -66,6 +65,10 @@ impl Download<'_> {
         )))
     }
 
+    pub(super) fn is_cached(&self) -> bool {
+        self.repository.blob(self.file).metadata().is_ok_and(|found| found.len() == self.file.size)
+    }
+
     /// Takes the blob's lock, and meanwhile reports the progress of the process that holds it.
     fn lock(&self, progress: Progress) -> Result<File, HubError> {
         let path = self.repository.lock(self.file);
@@ -76,7 +79,7 @@ impl Download<'_> {
                 Ok(()) => return Ok(lock),
                 Err(TryLockError::Error(error)) => return Err(HubError::Cache { path, error }),
                 Err(TryLockError::WouldBlock) => {
-                    progress(bytes_present(self.repository, self.file));
+                    progress(bytes_present(self.repository, self.file))?;
                     std::thread::sleep(LOCK_PAUSE);
                 }
             }
@@ -87,12 +90,12 @@ impl Download<'_> {
     fn fill(&self, partial: &mut Partial, progress: Progress) -> Result<(), HubError> {
         let (mut retries, mut furthest) = (Retries::default(), partial.bytes);
         while partial.bytes < self.file.size {
-            progress(partial.bytes);
+            progress(partial.bytes)?;
             let received = self.receive(partial, progress);
             if partial.bytes > furthest {
                 (retries, furthest) = (Retries::default(), partial.bytes);
             }
-            received.or_else(|error| retries.wait_or_fail(error))?;
+            received.or_else(|error| retries.wait_or_fail(error, || progress(partial.bytes)))?;
         }
         Ok(())
     }
@@ -115,7 +118,7 @@ impl Download<'_> {
             }
             partial.file.write_all(&piece[..count]).map_err(HubError::cache(&partial.path))?;
             partial.add(&piece[..count]);
-            progress(partial.bytes);
+            progress(partial.bytes)?;
         }
         Ok(())
     }
@@ -131,17 +134,18 @@ struct Partial {
 
 impl Partial {
     /// Opens or creates it, and hashes what an earlier download left.
-    fn open(path: PathBuf, remote: &RemoteFile, progress: Progress) -> io::Result<Partial> {
-        let file = File::options().create(true).read(true).append(true).open(&path)?;
+    fn open(path: PathBuf, remote: &RemoteFile, progress: Progress) -> Result<Partial, HubError> {
+        let file = File::options().create(true).read(true).append(true).open(&path);
+        let file = file.map_err(HubError::cache(&path))?;
         let mut partial = Partial { path, file, bytes: 0, hash: hasher(remote) };
         let mut piece = vec![0; PIECE_BYTES];
         loop {
-            let count = partial.file.read(&mut piece)?;
+            let count = partial.file.read(&mut piece).map_err(HubError::cache(&partial.path))?;
             if count == 0 {
                 return Ok(partial);
             }
             partial.add(&piece[..count]);
-            progress(partial.bytes.min(remote.size));
+            progress(partial.bytes.min(remote.size))?;
         }
     }
 

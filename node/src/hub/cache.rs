@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::HubError;
 use super::api::{RemoteFile, Tree, is_hex};
-use super::select::{self, Part};
+use super::select::{self, Found, Part};
 
 const TREE_FORMAT: u32 = 1;
 
@@ -41,8 +41,8 @@ impl Repository {
         Repository { folder: cache.join(&name), locks: cache.join(".locks").join(name) }
     }
 
-    /// Returns the path of a part if all of its files are cached.
-    pub(super) fn cached(&self, id: &HubId, part: &Part) -> Option<PathBuf> {
+    /// Finds a part if all of its files are cached.
+    pub(super) fn cached(&self, id: &HubId, part: &Part) -> Option<Found> {
         let commit = match is_hex(&id.revision, 40) {
             true => id.revision.clone(),
             false => fs::read_to_string(self.folder.join("refs").join(&id.revision)).ok()?,
@@ -54,12 +54,12 @@ impl Repository {
         // A snapshot that works is used even if the hub's list would select other files.
         let usable = select::select(&present, id, part).ok();
         if let Some(selection) = usable.filter(|selection| selection.is_self_contained(part)) {
-            return Some(selection.path_in(snapshot));
+            return Some(selection.found_in(snapshot, commit));
         }
         let names: Vec<&str> = tree.as_ref()?.keys().map(String::as_str).collect();
         let selection = select::select(&names, id, part).ok()?;
         let is_complete = selection.files.iter().all(|name| snapshot.join(name).is_file());
-        is_complete.then(|| selection.path_in(snapshot))
+        is_complete.then(|| selection.found_in(snapshot, commit))
     }
 
     pub(super) fn snapshot(&self, commit: &str) -> PathBuf {

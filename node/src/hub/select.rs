@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use atelier_peer::config::HubId;
 
+use super::variant::{self, Variant};
+
 /// Marks a repository in the diffusers layout.
 const MODEL_INDEX: &str = "model_index.json";
 const COMPONENTS: [&str; 5] = ["scheduler", "tokenizer", "text_encoder", "transformer", "vae"];
@@ -19,19 +21,38 @@ pub(crate) enum Part {
     Model { except: Vec<&'static str> },
     /// One component, named as its folder in the diffusers layout.
     Component(&'static str),
+    /// One component in the model's own repository. If there is none, the entry is empty.
+    Companion(&'static str),
+}
+
+/// Where a part is on this machine.
+pub(crate) struct Found {
+    pub(super) snapshot: PathBuf,
+    pub(crate) commit: String,
+    /// The file or folder to load; empty for the whole snapshot.
+    pub(crate) entry: String,
+    /// Whether the repository's components are chosen one by one, each among its variants.
+    pub(crate) is_chosen: bool,
+}
+
+impl Found {
+    /// The path to load.
+    pub(crate) fn path(&self) -> PathBuf {
+        if self.entry.is_empty() { self.snapshot.clone() } else { self.snapshot.join(&self.entry) }
+    }
 }
 
 /// The needed files of a repository.
 pub(super) struct Selection<'a> {
     pub(super) files: Vec<&'a str>,
-    /// The file or folder to load; empty for the whole snapshot.
     entry: &'a str,
+    is_chosen: bool,
 }
 
 /// Selects from the paths in a repository.
 ///
 /// # Errors
-/// The repository lacks the part or has several alternatives.
+/// The repository lacks the part or has several models.
 pub(super) fn select<'a>(
     names: &[&'a str],
     id: &HubId,
@@ -42,41 +63,52 @@ pub(super) fn select<'a>(
         let missing = || format!("{} has no file {file}{}", id.repository, alternatives(names));
         return found.map(Selection::single).ok_or_else(missing);
     }
+
+    // Some repositories of single files keep a copy of the index.
+    let is_diffusers = names.contains(&MODEL_INDEX)
+        && names.iter().any(|name| COMPONENTS.contains(&split(name).0));
     match *part {
-        Part::Model { ref except } if names.contains(&MODEL_INDEX) => {
+        Part::Model { ref except } if is_diffusers => {
             let mut files = vec![MODEL_INDEX];
             for folder in COMPONENTS {
                 let is_needed = |name: &&str| !except.contains(&folder) || is_config(name);
                 files.extend(component(names, folder).into_iter().filter(is_needed));
             }
-            Ok(Selection { files, entry: "" })
+            Ok(Selection { files, entry: "", is_chosen: false })
         }
         Part::Component(entry) if names.iter().any(|name| split(name).0 == entry) => {
-            Ok(Selection { files: component(names, entry), entry })
+            Ok(Selection { files: component(names, entry), entry, is_chosen: false })
         }
         Part::Component("tokenizer") => {
             let missing = || format!("{} has no {TOKENIZER}", id.repository);
             names.contains(&TOKENIZER).then(|| Selection::single(TOKENIZER)).ok_or_else(missing)
         }
-        Part::Model { .. } | Part::Component(_) => without_index(names, id),
+        Part::Companion(component) => {
+            Ok(choose(names, id, component)?.unwrap_or(Selection::NOTHING))
+        }
+        Part::Model { .. } | Part::Component(_) => without_index(names, id, part),
     }
 }
 
 impl<'a> Selection<'a> {
+    const NOTHING: Self = Selection { files: Vec::new(), entry: "", is_chosen: true };
+
     fn single(file: &'a str) -> Self {
-        Selection { files: vec![file], entry: file }
+        Selection { files: vec![file], entry: file, is_chosen: false }
     }
 
-    /// The path to load.
-    pub(super) fn path_in(&self, snapshot: PathBuf) -> PathBuf {
-        if self.entry.is_empty() { snapshot } else { snapshot.join(self.entry) }
+    pub(super) fn found_in(&self, snapshot: PathBuf, commit: &str) -> Found {
+        let entry = self.entry.to_owned();
+        Found { snapshot, commit: commit.to_owned(), entry, is_chosen: self.is_chosen }
     }
 
     /// Whether the names alone show that no file is missing.
     pub(super) fn is_self_contained(&self, part: &Part) -> bool {
         match part {
+            // The hub may have a variant that is preferred.
+            _ if self.is_chosen => false,
             _ if self.files == [self.entry] => true,
-            Part::Component(folder) => self.has_component(folder),
+            Part::Component(folder) | Part::Companion(folder) => self.has_component(folder),
             Part::Model { except } => {
                 let mut needed = COMPONENTS.iter().filter(|folder| !except.contains(folder));
                 self.files.contains(&MODEL_INDEX) && needed.all(|folder| self.has_component(folder))
@@ -116,8 +148,8 @@ fn component<'a>(names: &[&'a str], folder: &str) -> Vec<&'a str> {
 }
 
 /// Selects from a repository in another layout: its top level if that has weights, else every
-/// folder with weights. Each must hold one set of weights.
-fn without_index<'a>(names: &[&'a str], id: &HubId) -> Result<Selection<'a>, String> {
+/// folder with weights. If one of them holds several sets of weights, chooses a single component.
+fn without_index<'a>(names: &[&'a str], id: &HubId, part: &Part) -> Result<Selection<'a>, String> {
     let weights = names.iter().filter(|name| is_weights(name));
     let mut folders: BTreeSet<&str> = weights.map(|name| split(name).0).collect();
     if folders.contains("") {
@@ -125,16 +157,56 @@ fn without_index<'a>(names: &[&'a str], id: &HubId) -> Result<Selection<'a>, Str
     }
     let files: Vec<&str> = folders.iter().flat_map(|folder| component(names, folder)).collect();
     let sets = files.iter().copied().filter(|name| is_weights(name));
-    let sets: BTreeSet<&str> = sets.map(|name| shards(name).map_or(name, |(set, _)| set)).collect();
+    let sets: BTreeSet<&str> = sets.map(set_of).collect();
     let repository = &id.repository;
     if sets.is_empty() {
         return Err(format!("{repository} has no safetensors or GGUF files"));
     }
-    if sets.len() > folders.len() {
-        let listed = alternatives(&files);
-        return Err(format!("name one file as {repository}/FILE, since there are several{listed}"));
+
+    let is_plain = sets.len() <= folders.len();
+    let whole = Selection { files, entry: "", is_chosen: false };
+    let component = match part {
+        Part::Model { .. } if is_plain => return Ok(whole),
+        Part::Model { except } if except.contains(&"transformer") => return Ok(Selection::NOTHING),
+        Part::Model { .. } => "transformer",
+        _ if is_plain && folders.contains("") => return Ok(whole),
+        Part::Component(component) | Part::Companion(component) => component,
+    };
+    choose(names, id, component)?.ok_or_else(|| {
+        let listed = alternatives(names);
+        format!(
+            "name one file as {repository}/FILE, since none is named like a {component}{listed}"
+        )
+    })
+}
+
+/// Selects the preferred variant of a component, with its configuration. Only the names decide, so
+/// that every node of a cluster gets the same weights.
+fn choose<'a>(
+    names: &[&'a str],
+    id: &HubId,
+    component: &str,
+) -> Result<Option<Selection<'a>>, String> {
+    let is_candidate =
+        |name: &&str| is_weights(name) && variant::component(name) == Some(component);
+    let candidates: Vec<&str> = names.iter().copied().filter(is_candidate).collect();
+    let mut variants = candidates.iter().map(|name| (Variant::of(set_of(name)), *name));
+    let Some((best, entry)) = variants.clone().min() else { return Ok(None) };
+    if variants.any(|(variant, _)| variant.model != best.model) {
+        return Err(format!(
+            "name one file as {}/FILE, since there are several{}",
+            id.repository,
+            alternatives(&candidates)
+        ));
     }
-    Ok(Selection { files, entry: "" })
+
+    let index = format!("{}.safetensors.index.json", set_of(entry));
+    let is_needed = |name: &&str| match is_weights(name) {
+        true => set_of(name) == set_of(entry),
+        false => *name == index || is_config(name) && split(name).0 == split(entry).0,
+    };
+    let files = names.iter().copied().filter(is_needed).collect();
+    Ok(Some(Selection { files, entry, is_chosen: true }))
 }
 
 fn alternatives(names: &[&str]) -> String {
@@ -159,7 +231,12 @@ fn shards(name: &str) -> Option<(&str, usize)> {
     Some((first.rsplit_once('-')?.0, count.split('.').next()?.parse().ok()?))
 }
 
-fn is_weights(name: &str) -> bool {
+/// The name that the shards of one set share; that of the file if it is no shard.
+fn set_of(name: &str) -> &str {
+    shards(name).map_or(name, |(set, _)| set)
+}
+
+pub(super) fn is_weights(name: &str) -> bool {
     let extension = name.rsplit_once('.').map_or("", |(_, extension)| extension);
     WEIGHT_EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known))
 }
@@ -226,15 +303,51 @@ mod tests {
     }
 
     #[test]
-    fn alternative_weights_need_a_file_name() {
-        let names = ["README.md", "z-Q4_K_M.gguf", "z-Q8_0.gguf"];
+    fn variants_are_chosen_in_the_order_of_preference() {
+        let names = [
+            "z.safetensors",
+            "z_bf16.safetensors",
+            "z_int8_convrot.safetensors",
+            "z_fp8_mixed.safetensors",
+            "z_nvfp4.safetensors",
+            "z-Q4_K_M.gguf",
+            "z-Q5_K_S.gguf",
+            "z-Q8_0.gguf",
+            "z-F16.gguf",
+            "z-Q2_K.gguf",
+            "z-UD-IQ1_S.gguf",
+        ];
+        for first in 0..names.len() {
+            let mut rest = names[first..].to_vec();
+            rest.reverse();
+            assert_eq!(selected(&rest, "a/b", &WHOLE).expect("a model").files, [names[first]]);
+        }
+    }
+
+    #[test]
+    fn components_are_recognised_by_folder_or_else_by_name() {
+        let files =
+            |names: &[&'static str], part| selected(names, "a/b", &part).expect("a part").files;
+        let flat = ["z-q8_0.gguf", "Qwen3-4B-Q8_0.gguf", "ae.sft", "loras/style.safetensors"];
+
+        assert_eq!(files(&flat, WHOLE), flat[..1]);
+        assert_eq!(files(&flat, Part::Companion("text_encoder")), flat[1..2]);
+        assert_eq!(files(&flat, Part::Component("vae")), flat[2..3]);
+        assert_eq!(files(&NEEDED, Part::Companion("transformer")), NEEDED[5..9]);
+        assert!(files(&flat[..2], Part::Companion("vae")).is_empty());
+        assert!(files(&flat, Part::Model { except: vec!["transformer"] }).is_empty());
+    }
+
+    #[test]
+    fn different_models_need_a_file_name() {
+        let names = ["README.md", "z-Q4_K_M.gguf", "y-Q8_0.gguf"];
         let files =
             |names: &[&'static str], id| selected(names, id, &WHOLE).map(|found| found.files);
         assert_eq!(files(&names[..2], "a/b"), Ok(vec!["z-Q4_K_M.gguf"]));
-        assert_eq!(files(&names, "a/b/z-Q8_0.gguf"), Ok(vec!["z-Q8_0.gguf"]));
+        assert_eq!(files(&names, "a/b/y-Q8_0.gguf"), Ok(vec!["y-Q8_0.gguf"]));
         for id in ["a/b", "a/b/z-Q9.gguf"] {
             let error = files(&names, id).expect_err(id);
-            assert!(error.ends_with("it has z-Q4_K_M.gguf, z-Q8_0.gguf"), "{error}");
+            assert!(error.ends_with("it has z-Q4_K_M.gguf, y-Q8_0.gguf"), "{error}");
         }
     }
 }

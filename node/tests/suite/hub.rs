@@ -1,10 +1,14 @@
 //! Models from a mock hub: `atelierd download`, `atelierd plan`, and engines that download.
 
+mod checks;
+mod layouts;
+mod network;
+
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 
-use crate::mock_hub::{COMMIT, MockHub, REPOSITORY, sha256};
+use crate::mock_hub::{COMMIT, MockHub, REPACKAGED, REPOSITORY, files_in, sha256};
 use crate::support::{Setup, today};
 use atelier_engine::process::frame::read_frame;
 use atelier_proto::engine::v1::{EngineReply, Ready, engine_reply::Reply};
@@ -45,6 +49,20 @@ impl Machine {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap()
     }
 
+    /// Adds a component of the toy to the second repository, as a file with its own configuration.
+    fn repackage(&self, component: &str, name: &str) {
+        let mut state = self.hub.state();
+        let config = &state.files[&format!("{component}/config.json")];
+        let config = json!({ component: serde_json::from_slice::<Value>(config).unwrap() });
+        let is_weights = |path: &&String| path.starts_with(component) && path.ends_with("tensors");
+        let weights = &state.files[state.files.keys().find(is_weights).unwrap()];
+
+        let file = edited(weights, |header, _| {
+            header["__metadata__"] = json!({ "atelier.config": config.to_string(), "name": name });
+        });
+        state.repackaged.insert(name.to_owned(), file);
+    }
+
     fn cache(&self, path: &str) -> PathBuf {
         self.home.path().join(".cache/huggingface/hub").join(path)
     }
@@ -52,6 +70,18 @@ impl Machine {
     fn digest(&self, name: &str) -> String {
         sha256(&self.hub.state().files[name])
     }
+}
+
+/// Returns a safetensors file after a change to its header and its data.
+fn edited(file: &[u8], edit: impl FnOnce(&mut Value, &mut Vec<u8>)) -> Vec<u8> {
+    let (length, rest) = file.split_first_chunk().unwrap();
+    let (header, data) = rest.split_at(u64::from_le_bytes(*length) as usize);
+    let mut header = serde_json::from_slice(header).unwrap();
+    let mut data = data.to_vec();
+    edit(&mut header, &mut data);
+
+    let header = header.to_string();
+    [&header.len().to_le_bytes(), header.as_bytes(), &data].concat()
 }
 
 fn succeeded(output: Output) -> String {
@@ -62,7 +92,10 @@ fn succeeded(output: Output) -> String {
 #[track_caller]
 fn assert_fails(output: Output, reason: &str) {
     let error = String::from_utf8(output.stderr).unwrap();
-    assert!(error.starts_with("error: ") && error.contains(reason), "{error}");
+    assert!(
+        error.lines().any(|line| line.starts_with("error: ")) && error.contains(reason),
+        "{error}"
+    );
     assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0));
 }
 
@@ -122,7 +155,7 @@ fn a_download_resumes_after_an_outage_a_broken_connection_and_a_restart() {
         fs::remove_file(partial.with_extension("")).unwrap();
         machine.hub.downloads().iter().map(|request| request.offset).collect::<Vec<_>>()
     };
-    machine.hub.state().outages = 1;
+    machine.hub.state().refusals = vec![("/", 503, "")];
     machine.hub.state().cut_after = Some(3_000_000);
     assert_eq!(download(&content[..100]), [100, 3_000_100, 6_000_100]);
     machine.hub.state().cut_after = None;
