@@ -1,6 +1,7 @@
 //! An ephemeral worker's process: its engines, its connection to the cluster and its probes.
 
 mod access;
+mod gpu_check;
 mod probes;
 
 use super::bootstrap::check_model;
@@ -62,7 +63,7 @@ pub async fn run_worker(
     config: Config,
     setup: WorkerSetup,
     mut signals: Signals,
-    places: Vec<Place>,
+    mut places: Vec<Place>,
     instruments: Instruments,
 ) -> Result<(), RunError> {
     log_start(&config, setup.token.is_some());
@@ -76,6 +77,15 @@ pub async fn run_worker(
         .tls
         .clone()
         .map(|tls| certificates::start(None, tls, metrics.clone(), clock.clone()));
+
+    tokio::select! {
+        checked = gpu_check::run(&mut places) => checked?,
+        name = signals.next() => {
+            run::told_to_leave(name);
+            return Ok(());
+        }
+    }
+
     let engine_end = CancellationToken::new();
     let (settings, cards) = (run::child_settings(&config), instruments.cards.clone());
     let (engine, keepers) = match pool {
@@ -101,6 +111,16 @@ pub async fn run_worker(
             return Err(error.into());
         }
     };
+    serve(&process, worker, signals, end_engines).await
+}
+
+/// Waits for a signal or the worker's end, and then stops the worker and its engines.
+async fn serve(
+    process: &Process,
+    worker: RemoteWorker,
+    mut signals: Signals,
+    end_engines: impl Future<Output = ()>,
+) -> Result<(), RunError> {
     let ended = tokio::select! {
         name = signals.next() => Ok(name),
         end = worker.ended() => Err(end),
