@@ -29,27 +29,39 @@ pub(crate) fn run(id: &HubId) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Downloads what `--model` needs for this id.
+/// Downloads a named file, or else all that `--model` needs for a repository.
 fn update(id: &HubId, progress: Progress) -> Result<PathBuf, HubError> {
     let mut hub = Hub::from_environment();
     hub.refresh(id, progress)?;
-
-    let given = ModelPaths { model: Some(format!("hf://{id}").into()), ..ModelPaths::default() };
-    let located = locate(&mut hub, &given, &|_| Ok(()), progress);
-    let missing = match located.map_err(anyhow::Error::downcast::<HubError>) {
-        // The id may name something other than a model, such as a LoRA.
-        Ok(_) | Err(Err(_)) => None,
-        // The user may have the other components already.
-        Err(Ok(error @ (HubError::Unavailable(_) | HubError::Offline { .. }))) => Some(error),
-        Err(Ok(error)) => return Err(error),
-    };
+    let missing = if id.file.is_none() { download_model(&mut hub, id, progress)? } else { None };
 
     hub.download(progress)?;
     let found = hub.get(id, &Part::Model { except: Vec::new() }, progress)?;
-    if let Some(error) = missing {
-        tracing::warn!(%error, "the model needs a component that could not be downloaded");
+    match missing {
+        Some(error) if found.is_chosen => return Err(error),
+        // The whole repository is here, and the user may have the other components already.
+        Some(error) => {
+            tracing::warn!(%error, "the model needs a component that could not be downloaded");
+        }
+        None => {}
     }
     Ok(found.path())
+}
+
+/// Returns why a component is unavailable, if one is.
+fn download_model(
+    hub: &mut Hub,
+    id: &HubId,
+    progress: Progress,
+) -> Result<Option<HubError>, HubError> {
+    let given = ModelPaths { model: Some(format!("hf://{id}").into()), ..ModelPaths::default() };
+    let located = locate(hub, &given, &|_| Ok(()), progress);
+    match located.map_err(anyhow::Error::downcast::<HubError>) {
+        // The id may name something other than a model, such as a LoRA.
+        Ok(_) | Err(Err(_)) => Ok(None),
+        Err(Ok(error @ (HubError::Unavailable(_) | HubError::Offline { .. }))) => Ok(Some(error)),
+        Err(Ok(error)) => Err(error),
+    }
 }
 
 /// Shows warnings, such as a skipped file or a rate limit, and which files were chosen.

@@ -38,7 +38,7 @@ pub(crate) fn locate(
 
     if let Err(error) = source.and_then(|outline| Ok(check(&outline)?)) {
         match (error.downcast_ref::<LoadError>(), error.downcast_ref::<HubError>()) {
-            (Some(LoadError::Device(_) | LoadError::Memory(_)), _) => return Err(error),
+            (Some(refusal), _) if is_certain(refusal) => return Err(error),
             // The fault may be that of the outlines, so the whole files decide.
             (Some(error), _) => tracing::debug!(%error, "cannot plan from the headers"),
             (_, Some(error @ HubError::Outline(_))) => {
@@ -50,6 +50,16 @@ pub(crate) fn locate(
 
     locator.hub.download(locator.progress).context("cannot download the model")?;
     locator.source(given)
+}
+
+/// Whether an error that the outlines give would also come from the whole files.
+fn is_certain(error: &LoadError) -> bool {
+    match error {
+        LoadError::Device(_) | LoadError::Memory(_) => true,
+        LoadError::Source(SourceError::WrongComponent { .. }) => true,
+        LoadError::Source(SourceError::NotFound { unreadable, .. }) => unreadable.is_empty(),
+        _ => false,
+    }
 }
 
 /// Like [`locate`], for a command that a user waits for: shows the progress on standard error.

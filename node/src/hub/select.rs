@@ -67,7 +67,13 @@ pub(super) fn select<'a>(
     // Some repositories of single files keep a copy of the index.
     let is_diffusers = names.contains(&MODEL_INDEX)
         && names.iter().any(|name| COMPONENTS.contains(&split(name).0));
+    let has_weights_in = |folder| names.iter().any(|it| is_weights(it) && split(it).0 == folder);
+    let has_loose_transformer =
+        is_diffusers && has_weights_in("") && !has_weights_in("transformer");
     match *part {
+        Part::Model { ref except } if has_loose_transformer && !except.contains(&"transformer") => {
+            choose_model(names, id)
+        }
         Part::Model { ref except } if is_diffusers => {
             let mut files = vec![MODEL_INDEX];
             for folder in COMPONENTS {
@@ -148,7 +154,7 @@ fn component<'a>(names: &[&'a str], folder: &str) -> Vec<&'a str> {
 }
 
 /// Selects from a repository in another layout: its top level if that has weights, else every
-/// folder with weights. If one of them holds several sets of weights, chooses a single component.
+/// folder with weights. If there are alternatives among them, chooses a single component.
 fn without_index<'a>(names: &[&'a str], id: &HubId, part: &Part) -> Result<Selection<'a>, String> {
     let weights = names.iter().filter(|name| is_weights(name));
     let mut folders: BTreeSet<&str> = weights.map(|name| split(name).0).collect();
@@ -163,16 +169,29 @@ fn without_index<'a>(names: &[&'a str], id: &HubId, part: &Part) -> Result<Selec
         return Err(format!("{repository} has no safetensors or GGUF files"));
     }
 
-    let is_plain = sets.len() <= folders.len();
+    let models: BTreeSet<String> = sets.iter().map(|set| Variant::of(set).model).collect();
+    let is_plain = sets.len() <= folders.len() && models.len() == sets.len();
     let whole = Selection { files, entry: "", is_chosen: false };
-    let component = match part {
-        Part::Model { .. } if is_plain => return Ok(whole),
-        Part::Model { except } if except.contains(&"transformer") => return Ok(Selection::NOTHING),
-        Part::Model { .. } => "transformer",
-        _ if is_plain && folders.contains("") => return Ok(whole),
-        Part::Component(component) | Part::Companion(component) => component,
-    };
+    match part {
+        Part::Model { .. } if is_plain => Ok(whole),
+        Part::Model { except } if except.contains(&"transformer") => Ok(Selection::NOTHING),
+        Part::Model { .. } => choose_model(names, id),
+        _ if is_plain && folders.contains("") => Ok(whole),
+        Part::Component(component) | Part::Companion(component) => require(names, id, component),
+    }
+}
+
+/// Selects the preferred transformer, with the repository's own schedule and tokenizer.
+fn choose_model<'a>(names: &[&'a str], id: &HubId) -> Result<Selection<'a>, String> {
+    let mut selection = require(names, id, "transformer")?;
+    let shared = ["scheduler/scheduler_config.json", "tokenizer/tokenizer.json", TOKENIZER];
+    selection.files.extend(shared.into_iter().filter(|file| names.contains(file)));
+    Ok(selection)
+}
+
+fn require<'a>(names: &[&'a str], id: &HubId, component: &str) -> Result<Selection<'a>, String> {
     choose(names, id, component)?.ok_or_else(|| {
+        let repository = &id.repository;
         let listed = alternatives(names);
         format!(
             "name one file as {repository}/FILE, since none is named like a {component}{listed}"
@@ -336,6 +355,22 @@ mod tests {
         assert_eq!(files(&NEEDED, Part::Companion("transformer")), NEEDED[5..9]);
         assert!(files(&flat[..2], Part::Companion("vae")).is_empty());
         assert!(files(&flat, Part::Model { except: vec!["transformer"] }).is_empty());
+    }
+
+    #[test]
+    fn a_format_may_stand_anywhere_in_a_path() {
+        let files = |names: &[&'static str]| selected(names, "a/b", &WHOLE).map(|it| it.files);
+
+        assert_eq!(files(&["fp8/z.sft", "bf16/z.sft"]), Ok(vec!["bf16/z.sft"]));
+        assert!(files(&["bf16/z_base.sft", "bf16/z_turbo.sft"]).is_err());
+        assert!(files(&["z_bf16_anime.sft", "z_bf16_photo.sft"]).is_err());
+    }
+
+    #[test]
+    fn a_transformer_beside_diffusers_folders_gets_their_schedule_and_tokenizer() {
+        let names = [&NEEDED[..6], &["z_bf16.sft"]].concat();
+        let files = selected(&names, "a/b", &WHOLE).expect("a model").files;
+        assert_eq!(files, ["z_bf16.sft", NEEDED[1], NEEDED[2]]);
     }
 
     #[test]

@@ -6,6 +6,11 @@ const SAFETENSORS: [&str; 6] = ["bf16", "fp16", "fp32", "int8", "fp8", "nvfp4"];
 const GGUF: [&str; 10] = ["q4_k_m", "q4_k", "q5", "q6", "q8", "q4", "bf16", "f", "q3", "q2"];
 /// One of these and a digit begin the name of a format.
 const FORMAT_PREFIXES: [&str; 9] = ["bf", "f", "fp", "int", "iq", "mxfp", "nvfp", "q", "w"];
+/// Words that continue the name of a format.
+const QUALIFIERS: [&str; 16] = [
+    "0", "1", "k", "xxs", "xs", "s", "m", "l", "xl", "nl", "e4m3", "e4m3fn", "e5m2", "mixed",
+    "scaled", "convrot",
+];
 
 /// Returns the component that a path suggests; `None` for a LoRA or a ControlNet.
 pub(super) fn component(path: &str) -> Option<&'static str> {
@@ -35,7 +40,7 @@ pub(super) fn component(path: &str) -> Option<&'static str> {
 /// A model in one number format. The preferred variant of a model is the least.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Variant {
-    /// The words before the format.
+    /// The words that are not the format.
     pub(super) model: String,
     is_gguf: bool,
     rank: Option<usize>,
@@ -47,16 +52,23 @@ impl Variant {
         let mut words = words(&path);
         let is_gguf =
             words.pop_if(|last| ["gguf", "safetensors", "sft"].contains(last)) == Some("gguf");
-        let start = words.iter().position(|word| begins_format(word)).unwrap_or(words.len());
 
-        let format = words[start..].join("_");
+        let mut model = String::new();
+        let mut format = Vec::new();
+        let mut is_format = false;
+        for word in words {
+            is_format = begins_format(word) || (is_format && QUALIFIERS.contains(&word));
+            if is_format {
+                format.push(word);
+            } else {
+                model += word;
+            }
+        }
+
+        let format = format.join("_");
         let order: &[&str] = if is_gguf { &GGUF } else { &SAFETENSORS };
         let rank = order.iter().position(|known| format.starts_with(known)).unwrap_or(order.len());
-        Variant {
-            model: words[..start].concat(),
-            is_gguf,
-            rank: (!format.is_empty()).then_some(rank),
-        }
+        Variant { model, is_gguf, rank: (!format.is_empty()).then_some(rank) }
     }
 }
 

@@ -87,3 +87,26 @@ fn a_transformer_whose_other_components_are_unavailable_is_only_downloaded_on_re
     succeeded(output);
     assert_eq!(take_downloads(&machine), ["turbo.safetensors"]);
 }
+
+#[test]
+fn download_fetches_a_named_file_alone_and_fails_for_an_incomplete_choice() {
+    let machine = Machine::new();
+    machine.repackage("transformer", "turbo_bf16.safetensors");
+    machine.repackage("transformer", "turbo_fp8.safetensors");
+
+    succeeded(machine.download(&format!("{REPACKAGED}/turbo_fp8.safetensors")));
+    assert_eq!(take_downloads(&machine), ["turbo_fp8.safetensors"]);
+
+    machine.repackage("vae", "vae/one.safetensors");
+    machine.repackage("vae", "vae/other.safetensors");
+    assert_fails(machine.download(REPACKAGED), "since there are several");
+}
+
+#[test]
+fn a_file_of_another_kind_is_refused_by_its_header() {
+    let machine = Machine::new();
+    machine.repackage("vae", "turbo.safetensors");
+
+    assert_fails(machine.plan(&["--model", REPACKAGED]).output().unwrap(), "no transformer");
+    assert!(take_downloads(&machine).is_empty());
+}
