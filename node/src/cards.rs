@@ -89,7 +89,7 @@ fn gpu_count(root: &Path) -> usize {
 }
 
 /// Counts the GPUs that this process may open; `None` if NVML is missing, fails or hangs.
-pub(crate) fn count() -> Option<usize> {
+fn count() -> Option<usize> {
     count_with(open, COUNT_TIMEOUT)
 }
 
@@ -181,6 +181,46 @@ mod tests {
     use super::*;
 
     const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/nvml.c");
+
+    #[test]
+    fn cards_are_those_of_the_driver_that_this_process_may_use() {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let check = |visible: Option<&str>, expected: &[&str]| {
+            assert_eq!(cards(gpu_count(root.path()), visible), expected, "{visible:?}");
+        };
+        check(None, &[]);
+        check(Some("0,GPU-7"), &[]);
+        for bus in ["0000:01:00.0", "0000:41:00.0", "0000:c1:00.0"] {
+            fs::create_dir_all(root.path().join(DRIVER).join(bus)).expect("a directory");
+        }
+        check(None, &["0", "1", "2"]);
+        check(Some("2, 0"), &["2", "0"]);
+        check(Some("1,3,0"), &["1"]);
+        check(Some("GPU-7,MIG-8"), &["GPU-7", "MIG-8"]);
+        check(Some("-1"), &[]);
+        check(Some(""), &[]);
+    }
+
+    #[test]
+    fn a_container_counts_only_the_gpus_that_have_a_device_file() {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let write = |path: &str, text: &str| {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
+            fs::write(path, text).expect("a file");
+        };
+        let found = || cards(gpu_count(root.path()), None);
+        for minor in 0..4 {
+            let text = format!("Model: \t\t NVIDIA L4\nDevice Minor: \t {minor}\n");
+            write(&format!("{DRIVER}/0000:0{minor}:00.0/information"), &text);
+        }
+        assert_eq!(found(), [""; 0], "a container without GPUs");
+        write(MODPROBE, "");
+        assert_eq!(found().len(), 4, "a host before CUDA's first use");
+        write("dev/nvidia1", "");
+        write("dev/nvidia3", "");
+        assert_eq!(found(), ["0", "1"]);
+    }
 
     #[test]
     fn only_gpus_that_may_be_opened_are_counted() {

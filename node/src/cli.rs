@@ -342,7 +342,7 @@ pub(crate) struct Engine {
     #[arg(long, value_name = "PLACE")]
     pub(crate) text_encoder: Option<Placement>,
     /// This engine's share of the host's memory, which a node with several engines assigns.
-    #[arg(long, hide = true)]
+    #[arg(long, hide = true, env = crate::devices::HOST_SHARE)]
     pub(crate) host_share: Option<HostShare>,
     /// Directory for self-test digests, which are compared between starts. Without it, the
     /// self-test is skipped.
@@ -451,6 +451,11 @@ impl ModelFlags {
 }
 
 impl Plan {
+    /// Whether the configuration comes from something that can be read only once.
+    pub(crate) fn reads_a_pipe(&self) -> bool {
+        self.config.as_ref().is_some_and(|path| path.exists() && !path.is_file())
+    }
+
     /// Gathers file, environment and flags.
     ///
     /// # Errors

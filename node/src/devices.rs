@@ -1,10 +1,8 @@
 //! Where this peer draws: which cards there are, and the command of an engine for each.
 //!
-//! Owns the search for cards. NVML counts them, also in WSL2; where it is missing or hangs, a directory of Linux
-//! does. An engine sees its own card alone, as its first.
+//! An engine sees its own card alone, as its first.
 
 use std::ffi::OsString;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -15,14 +13,11 @@ use atelier_peer::config::{
 use atelier_peer::peer::Place;
 use tokio::process::Command;
 
+use crate::cards::{self, VISIBLE};
 use crate::{frames, hub, worker_token};
 
-/// Where NVIDIA's driver has a directory for each card.
-const DRIVER: &str = "proc/driver/nvidia/gpus";
-/// The driver's program that creates device files.
-const MODPROBE: &str = "usr/bin/nvidia-modprobe";
-/// What CUDA, and whoever starts this peer, names the cards in that a process may use.
-const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
+/// An engine's share of the host's memory. A flag would stop an older `atelierd` that is put back.
+pub(crate) const HOST_SHARE: &str = "ATELIERD_HOST_SHARE";
 /// The variables that an engine does not inherit.
 const SECRETS: [&str; 3] =
     [worker_token::VARIABLE, "ATELIER_CLUSTER_TOKEN", "ATELIER_CLUSTER_TOKEN_SECONDARY"];
@@ -78,28 +73,7 @@ fn visible_gpus() -> Vec<String> {
     if !cfg!(feature = "cuda") {
         return Vec::new();
     }
-    let count = crate::cards::count().unwrap_or_else(|| gpu_count(Path::new("/")));
-    cards(count, std::env::var(VISIBLE).ok().as_deref())
-}
-
-/// Counts the GPUs that CUDA can open, in the file system at `root`. A container has no NVML unless
-/// it was given the driver's `utility` capability.
-///
-/// In a container the driver lists all of the host's GPUs, but only the assigned ones have a device
-/// file. CUDA numbers those from 0, whatever their minor numbers.
-fn gpu_count(root: &Path) -> usize {
-    let has_device = |gpu: fs::DirEntry| {
-        let information = fs::read_to_string(gpu.path().join("information")).unwrap_or_default();
-        let minor = information.lines().find_map(|line| line.strip_prefix("Device Minor:"));
-        minor.is_none_or(|minor| root.join(format!("dev/nvidia{}", minor.trim())).exists())
-    };
-    let gpus = fs::read_dir(root.join(DRIVER)).into_iter().flatten().flatten();
-    let found: Vec<bool> = gpus.map(has_device).collect();
-    match found.iter().filter(|has_device| **has_device).count() {
-        // A freshly booted host may have no device files until CUDA runs this program.
-        0 if root.join(MODPROBE).exists() => found.len(),
-        count => count,
-    }
+    cards::visible()
 }
 
 /// Variables that say where an engine and the driver keep compiled kernels, but for those that are `set` already. Their
@@ -128,17 +102,6 @@ impl Seat {
     fn has_device(&self) -> bool {
         !matches!(self.card, Some(Err(_)))
     }
-}
-
-/// The cards that this process may use, each as [`VISIBLE`] names it: by its number on this machine, or by its uuid.
-fn cards(count: usize, visible: Option<&str>) -> Vec<String> {
-    let Some(visible) = visible else { return (0..count).map(|card| card.to_string()).collect() };
-    let is_card = |name: &&str| match name.parse::<usize>() {
-        Ok(number) => number < count,
-        Err(_) => count > 0 && (name.starts_with("GPU-") || name.starts_with("MIG-")),
-    };
-    // As CUDA reads it: what stands behind a name that means nothing is not seen.
-    visible.split(',').map(str::trim).take_while(is_card).map(str::to_owned).collect()
 }
 
 /// Decides where engines draw, on a machine with such cards.
@@ -198,7 +161,7 @@ fn place(
             command.args(["--text-encoder", text_encoder.as_str()]);
         }
         if let Some(share) = host_share {
-            command.args(["--host-share", &share.to_string()]);
+            command.env(HOST_SHARE, share.to_string());
         }
         command.envs(caches.clone());
         for secret in SECRETS {
@@ -241,46 +204,6 @@ mod tests {
 
     fn named(names: &[&str]) -> Vec<String> {
         names.iter().map(ToString::to_string).collect()
-    }
-
-    #[test]
-    fn cards_are_those_of_the_driver_that_this_process_may_use() {
-        let root = tempfile::tempdir().expect("a temporary directory");
-        let check = |visible: Option<&str>, expected: &[&str]| {
-            assert_eq!(cards(gpu_count(root.path()), visible), named(expected), "{visible:?}");
-        };
-        check(None, &[]);
-        check(Some("0,GPU-7"), &[]);
-        for bus in ["0000:01:00.0", "0000:41:00.0", "0000:c1:00.0"] {
-            fs::create_dir_all(root.path().join(DRIVER).join(bus)).expect("a directory");
-        }
-        check(None, &["0", "1", "2"]);
-        check(Some("2, 0"), &["2", "0"]);
-        check(Some("1,3,0"), &["1"]);
-        check(Some("GPU-7,MIG-8"), &["GPU-7", "MIG-8"]);
-        check(Some("-1"), &[]);
-        check(Some(""), &[]);
-    }
-
-    #[test]
-    fn a_container_counts_only_the_gpus_that_have_a_device_file() {
-        let root = tempfile::tempdir().expect("a temporary directory");
-        let write = |path: &str, text: &str| {
-            let path = root.path().join(path);
-            fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
-            fs::write(path, text).expect("a file");
-        };
-        let found = || cards(gpu_count(root.path()), None);
-        for minor in 0..4 {
-            let text = format!("Model: \t\t NVIDIA L4\nDevice Minor: \t {minor}\n");
-            write(&format!("{DRIVER}/0000:0{minor}:00.0/information"), &text);
-        }
-        assert_eq!(found(), named(&[]), "a container without GPUs");
-        write(MODPROBE, "");
-        assert_eq!(found().len(), 4, "a host before CUDA's first use");
-        write("dev/nvidia1", "");
-        write("dev/nvidia3", "");
-        assert_eq!(found(), named(&["0", "1"]));
     }
 
     #[test]
@@ -375,8 +298,8 @@ mod tests {
             config.engine.devices = Devices::Cpu(engines);
             let share = |mut place: Place| {
                 let command = (place.command)().expect("a command");
-                let arguments = command.as_std().get_args();
-                let text = arguments.skip_while(|word| *word != "--host-share").nth(1)?.to_str()?;
+                let mut variables = command.as_std().get_envs();
+                let text = variables.find(|(name, _)| *name == HOST_SHARE)?.1?.to_str()?;
                 Some(text.parse::<HostShare>().expect("a share").to_string())
             };
             places(&config).expect("places").into_iter().filter_map(share).collect::<Vec<_>>()

@@ -33,6 +33,11 @@ struct Report<'a> {
 /// # Errors
 /// The settings are invalid, or loading would fail.
 pub(crate) fn run(arguments: &Plan) -> Result<ExitCode> {
+    // The search executes the program again, which would find the pipe empty.
+    if arguments.reads_a_pipe() {
+        cuda::enter();
+    }
+
     let (config, mut faults) = Config::read(&arguments.sources()?);
     faults.retain(|fault| fault.key != "node");
     if !faults.is_empty() {

@@ -268,7 +268,9 @@ impl Device {
                 LoadError::Device(format!("{reason}; use the backend cpu, or auto"))
             }),
             BackendChoice::Auto => Ok(Self::gpu().unwrap_or_else(|reason| {
-                if NVIDIA_DRIVER.iter().any(|path| Path::new(path).exists()) {
+                let is_hidden = std::env::var("CUDA_VISIBLE_DEVICES")
+                    .is_ok_and(|visible| matches!(visible.trim(), "" | "-1"));
+                if !is_hidden && NVIDIA_DRIVER.iter().any(|path| Path::new(path).exists()) {
                     tracing::warn!(reason, "using the CPU, although an NVIDIA driver is installed");
                 } else {
                     tracing::info!(reason, "using the CPU");

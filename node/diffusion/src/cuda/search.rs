@@ -36,6 +36,8 @@ struct Found {
 struct Rejection {
     origin: String,
     reason: String,
+    /// Whether it was rejected for its place or its permissions, without a probe.
+    is_untrusted: bool,
 }
 
 /// The values of `CUDA_PATH` and `LD_LIBRARY_PATH` that select a set.
@@ -54,10 +56,18 @@ pub(super) fn run(machine: &Machine, probe: Prober) -> (Search, Option<Environme
     }
 
     let mut search = Search::default();
-    match search.choose(machine, &trust, probe) {
-        Ok(environment) => (search, Some(environment)),
-        Err(failure) => (Search { failure: Some(failure), ..search }, None),
+    let mut failure = match search.choose(machine, &trust, probe) {
+        Ok(environment) => return (search, Some(environment)),
+        Err(failure) => failure,
+    };
+
+    // What seems to be missing may only have the wrong permissions.
+    if matches!(failure.cause, Cause::Driver | Cause::Libraries)
+        && let Some(ignored) = search.rejected.iter().find(|it| it.is_untrusted)
+    {
+        failure.message += &format!(" ({} was ignored: {})", ignored.origin, ignored.reason);
     }
+    (Search { failure: Some(failure), ..search }, None)
 }
 
 impl Search {
@@ -89,7 +99,7 @@ impl Search {
                     self.found = Some(Found::new(origin, nvrtc, &links, remedy));
                     return Ok(environment);
                 }
-                Err(reason) => self.reject(origin, reason),
+                Err(reason) => self.reject(Rejection { origin, reason, is_untrusted: false }),
             }
         }
 
@@ -155,12 +165,11 @@ impl Search {
     /// Returns whether a folder passed its check, and records the reason if not.
     fn accepts(&mut self, folder: &Path, check: Result<(), String>) -> bool {
         let Err(reason) = check else { return true };
-        self.reject(folder.display().to_string(), reason);
+        self.reject(Rejection { origin: folder.display().to_string(), reason, is_untrusted: true });
         false
     }
 
-    fn reject(&mut self, origin: String, reason: String) {
-        let rejection = Rejection { origin, reason };
+    fn reject(&mut self, rejection: Rejection) {
         if !self.rejected.contains(&rejection) {
             self.rejected.push(rejection);
         }
@@ -183,7 +192,7 @@ impl Found {
 
 impl fmt::Display for Search {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
-        for Rejection { origin, reason } in &self.rejected {
+        for Rejection { origin, reason, .. } in &self.rejected {
             writeln!(f, "rejected {origin}: {reason}")?;
         }
 

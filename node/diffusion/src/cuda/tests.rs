@@ -172,7 +172,7 @@ fn nothing_that_other_users_can_change_is_loaded() {
         world.open_to_all(&format!("{SITE}/{path}"));
 
         assert_eq!(world.nvrtc(), None, "{path}");
-        world.assert_reports("other users can write to");
+        world.assert_reports("was ignored: other users can write to");
     }
 }
 

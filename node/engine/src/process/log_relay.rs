@@ -27,6 +27,11 @@ impl LogRelay {
     }
 
     fn parse<'a>(&mut self, line: &'a str) -> (Level, &'a str) {
+        // Rust's runtime and the engine's `main` write these without a level.
+        if line.starts_with("error: ") || line.contains(" panicked at ") {
+            self.level = Level::ERROR;
+        }
+
         let (word, text) = line.trim_start().split_once(' ').unwrap_or_default();
         let Some(level) = LEVELS.into_iter().find(|level| level.as_str() == word) else {
             return (self.level, line);
@@ -49,5 +54,8 @@ mod tests {
         assert_eq!(relay.parse(" WARN cuda: no kernel"), (Level::WARN, "cuda: no kernel"));
         assert_eq!(relay.parse("  in line 3"), (Level::WARN, "  in line 3"));
         assert_eq!(relay.parse("DEBUG vae: ERROR 0"), (Level::DEBUG, "vae: ERROR 0"));
+        assert_eq!(relay.parse("thread 'main' panicked at a.rs:1:2:").0, Level::ERROR);
+        assert_eq!(relay.parse("overflow").0, Level::ERROR);
+        assert_eq!(LogRelay::new().parse("error: cannot load the model").0, Level::ERROR);
     }
 }

@@ -34,9 +34,7 @@ impl Cublas {
     pub(super) fn open(stream: *mut c_void) -> Result<Self, String> {
         // SAFETY: loading the library runs nothing but its own initialisers.
         if !unsafe { sys::is_culib_present() } {
-            return Err(
-                "there is no libcublas.so; install the CUDA toolkit, or set LD_LIBRARY_PATH".into(),
-            );
+            return Err("there is no libcublas.so; `atelierd plan` shows how to install it".into());
         }
         let refused = |error: CublasError| format!("it answers {:?}", error.0);
         let (handle, mut version) = (result::create_handle().map_err(refused)?, 0);

@@ -70,7 +70,7 @@ impl Cudnn {
         // SAFETY: loading the library runs nothing but its own initialisers, and the call reads a number.
         let version = unsafe { sys::is_culib_present().then(|| sys::cudnnGetVersion()) };
         let version =
-            version.ok_or("there is no libcudnn.so.9; install cuDNN, or set LD_LIBRARY_PATH")?;
+            version.ok_or("there is no libcudnn.so.9; `atelierd plan` shows how to install it")?;
         if version < VERSION_MIN {
             return Err(format!(
                 "its version is {version}, expected {VERSION_MIN} or more; install a newer one"
