@@ -24,6 +24,7 @@ use crate::pool::Pool;
 const SUCCESS: u32 = 0;
 const OUT_OF_MEMORY: u32 = 2;
 const INVALID_PTX: u32 = 218;
+const NOT_SUPPORTED: u32 = 801;
 const RELEASE_THRESHOLD: u32 = 4;
 
 const THREADS_MAX: usize = 1024;
@@ -156,6 +157,12 @@ answers! {
     cuDeviceTotalMem_v2 -> usize = total_bytes();
     cuDriverGetVersion -> i32 = 13_020;
     cuEventCreate -> usize = 1;
+}
+
+/// NVRTC 13 asks `libcuda.so.1` for its cache this way, and crashes if the function is missing.
+#[unsafe(no_mangle)]
+extern "C" fn cuGetExportTable() -> u32 {
+    NOT_SUPPORTED
 }
 
 #[unsafe(no_mangle)]
