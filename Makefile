@@ -75,7 +75,7 @@ test: tools ## Run the tests and a sample of simulation seeds. CI runs this and 
 test-crate: tools ## Test one crate, reusing the build of make test: make test-crate P=http ONLY=openai
 	@cargo test --locked -p "atelier-$(P)" -p workspace-hack --tests -- $(ONLY)
 
-lint: tools ## Check the formatting, and run clippy with and without CUDA, Ruff and mypy.
+lint: tools ## Check the formatting, and run clippy, Ruff and mypy.
 	@.ci/lint
 
 fix: ## Format and apply lint suggestions; changes files.
@@ -91,10 +91,10 @@ bench: tools ## Benchmark the cluster against the machine's own limits; writes t
 	@$(BENCH) cluster
 	@[ -n "$(ONLY)" ] || $(MAKE) --no-print-directory bench-failover
 
-package: tools $(PAGE) ## Build a tarball, a Debian package and the Python wheel in target/package/; CUDA=0 leaves CUDA out.
+package: tools $(PAGE) ## Build a tarball and a Debian package for glibc 2.28 (with cargo-zigbuild), and the Python wheel, in target/package/; CUDA=0 leaves CUDA out.
 	@echo "building $(BACKENDS)"
-	@$(BUILD) --release
-	@node/scripts/package
+	@programs=$$(node/scripts/build-release $(if $(WITH_CUDA),--features atelier-node/cuda)) && \
+		ATELIER_PROGRAMS="$${ATELIER_PROGRAMS:-$$programs}" node/scripts/package
 
 ##@ Build and run
 

@@ -14,7 +14,6 @@ defaults:
 jobs:
   package:
     runs-on: ubuntu-24.04
-    # Built with the runner's own glibc, the programs would not start on Debian 12.
     container: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@v5
