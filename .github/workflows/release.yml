@@ -30,7 +30,7 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 22
-      - run: apt-get update && apt-get install -y --no-install-recommends dpkg-dev python3-pip
+      - run: apt-get update && apt-get install -y --no-install-recommends python3-pip
       # If the web UI failed to build, `make package` would continue with the basic one.
       - run: make page && test -s node/ui/dist/index.html
       - run: make package
