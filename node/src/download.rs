@@ -1,6 +1,6 @@
 //! `atelierd download`, and the progress bar and log that it shares with `plan` and `files`.
 
-use std::io::{self, IsTerminal};
+use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use atelier_diffusion::ModelPaths;
 use atelier_peer::config::HubId;
-use indicatif::{DecimalBytes, ProgressBar, ProgressStyle};
+use indicatif::{DecimalBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::hub::{Hub, HubError, Part, Progress};
 use crate::locate::locate;
@@ -72,10 +72,10 @@ pub(crate) fn log_to_stderr() {
 
 /// Runs `work` and shows its downloads on standard error. Shows nothing if it downloads nothing.
 pub(crate) fn with_progress_bar<T>(work: impl FnOnce(Progress) -> T) -> T {
-    let is_terminal = io::stderr().is_terminal();
+    let shows_bar = !ProgressDrawTarget::stderr().is_hidden();
     let (mut bar, mut printed_at) = (None, Instant::now());
     let result = work(&mut |bytes, total| {
-        if total > 0 && is_terminal {
+        if total > 0 && shows_bar {
             let bar = bar.get_or_insert_with(|| new_bar(bytes, total));
             bar.set_length(total);
             bar.set_position(bytes);

@@ -3,7 +3,7 @@
 //! Owns `atelierd engine`, a child of the peer that speaks frames over standard input and output. It knows
 //! orders and pictures, not jobs or leases. When it dies only this process dies; the peer starts another.
 
-mod cpu_fallback;
+pub(crate) mod cpu_fallback;
 
 use std::io::{self, Write};
 use std::sync::Arc;

@@ -14,6 +14,7 @@ use atelier_diffusion::{
 use atelier_engine::process::EngineServer;
 
 use crate::cli::Engine;
+use crate::engine::cpu_fallback;
 use crate::hub::Hub;
 use crate::locate;
 use crate::model::{self, ManifestBuilder};
@@ -146,12 +147,16 @@ impl<'a, W: Write> Startup<'a, W> {
     }
 }
 
-/// Refuses a GPU that is required and unusable. Needs no model.
+/// Refuses a GPU that is required and unusable, and warns of a fallback. Needs no model.
 pub(crate) fn check_device(settings: &LoadSettings) -> Result<(), LoadError> {
     if settings.backend == BackendChoice::Cuda
         && let Some(reason) = cuda::unusable()
     {
         return Err(LoadError::Device(format!("{reason}; use the backend cpu, or auto")));
+    }
+
+    if let Some((fallback, _)) = cpu_fallback::detect(settings.backend) {
+        tracing::warn!("using the CPU, although this machine has a GPU: {}", fallback.message);
     }
     Ok(())
 }

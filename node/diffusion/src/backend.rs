@@ -42,9 +42,6 @@ use crate::tap::values;
 use crate::tokenizer::Tokenizer;
 use crate::weights::{Digests, LoadProgress, LoadedFile, Watch};
 
-/// One of these exists where NVIDIA's driver is installed: on Linux, and in WSL2.
-const NVIDIA_DRIVER: [&str; 2] = ["/proc/driver/nvidia", "/usr/lib/wsl/lib/libcuda.so.1"];
-
 /// Which device to draw on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum BackendChoice {
@@ -268,13 +265,7 @@ impl Device {
                 LoadError::Device(format!("{reason}; use the backend cpu, or auto"))
             }),
             BackendChoice::Auto => Ok(Self::gpu().unwrap_or_else(|reason| {
-                let is_hidden = std::env::var("CUDA_VISIBLE_DEVICES")
-                    .is_ok_and(|visible| matches!(visible.trim(), "" | "-1"));
-                if !is_hidden && NVIDIA_DRIVER.iter().any(|path| Path::new(path).exists()) {
-                    tracing::warn!(reason, "using the CPU, although an NVIDIA driver is installed");
-                } else {
-                    tracing::info!(reason, "using the CPU");
-                }
+                tracing::info!(reason, "using the CPU");
                 Self::Cpu
             })),
         }

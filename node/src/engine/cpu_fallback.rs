@@ -9,7 +9,7 @@ use crate::cards;
 
 /// Returns the report for the node, and the warning for each job. There are none if the operator
 /// chose the CPU or hid the GPUs.
-pub(super) fn detect(backend: BackendChoice) -> Option<(CpuFallback, Warning)> {
+pub(crate) fn detect(backend: BackendChoice) -> Option<(CpuFallback, Warning)> {
     if backend != BackendChoice::Auto {
         return None;
     }

@@ -107,7 +107,10 @@ impl Api {
         let agent = concat!("atelier/", env!("CARGO_PKG_VERSION"));
         let client = Client::builder().redirect(Policy::none()).timeout(timeout).user_agent(agent);
         let client = client.build().map_err(|error| {
-            HubError::Permanent(format!("cannot set up HTTPS: {}", described(error)))
+            HubError::Permanent(format!(
+                "cannot set up HTTPS: {}; install ca-certificates, or set SSL_CERT_FILE",
+                described(error)
+            ))
         })?;
         Ok(Api { client, endpoint, token, id: id.clone() })
     }

@@ -119,3 +119,15 @@ fn the_demo_gives_the_engines_remedy() {
     assert!(text.contains("warning: generating on the CPU, although"), "{text}");
     assert!(text.contains("node 1 reports: "), "{text}");
 }
+
+#[test]
+fn the_fallback_is_reported_before_the_model_is_fetched() {
+    let libraries = nvml();
+    let mut plan = Command::new(atelier_testing::program("atelierd"));
+    plan.args(["plan", "--model", "someone/uncached"]).env("HF_HUB_OFFLINE", "1");
+
+    let output = plan.envs(environment(libraries.path(), "auto", GPU)).output().unwrap();
+
+    assert!(!output.status.success());
+    assert!(text_of(&output).contains("WARN using the CPU"), "{}", text_of(&output));
+}

@@ -2,12 +2,11 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::IsTerminal;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use atelier_client::{Event, NodeId, Phase, Stage};
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::text::{note, plain};
 
@@ -43,7 +42,9 @@ pub(crate) struct Progress {
 
 impl Progress {
     pub(crate) fn new(line: &LiveLine) -> Self {
-        let bar = std::io::stderr().is_terminal().then(|| {
+        // A bar is also hidden on a dumb terminal, where it would swallow warnings.
+        let is_visible = !ProgressDrawTarget::stderr().is_hidden();
+        let bar = is_visible.then(|| {
             let bar = ProgressBar::new_spinner();
             set_template(&bar, SPINNER);
             bar.enable_steady_tick(TICK);

@@ -29,7 +29,11 @@ pub(super) fn for_driver(driver_release: Option<(i32, i32)>, machine: &Machine) 
     } else {
         (" as root", format!("/{SYSTEM_FOLDER}"))
     };
-    format!("run `pip install --target {folder} --upgrade --no-deps {packages}`{user}, and restart")
+
+    // With another umask, the search could reject the files, or a service could not read them.
+    let command =
+        format!("umask 022 && pip install --target {folder} --upgrade --no-deps {packages}");
+    format!("run `{command}`{user}, and restart")
 }
 
 fn cuda_12(minor: i32) -> String {

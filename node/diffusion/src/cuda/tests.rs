@@ -107,7 +107,7 @@ fn pytorchs_wheels_are_completed_with_tritons_headers() {
         assert_eq!(world.chosen("lib/libnvrtc-builtins.so.12.1").unwrap(), "12.1");
         assert_eq!(world.chosen("include/cuda_runtime.h").unwrap(), "12.1");
         assert_eq!(world.chosen("include/crt/mma.h").unwrap(), "triton");
-        world.assert_reports("found no libcublas; for full speed, run `pip install");
+        world.assert_reports("found no libcublas; for full speed, run `umask 022 && pip install");
     }
 }
 
@@ -174,6 +174,16 @@ fn nothing_that_other_users_can_change_is_loaded() {
         assert_eq!(world.nvrtc(), None, "{path}");
         world.assert_reports("was ignored: other users can write to");
     }
+}
+
+#[test]
+fn the_outermost_public_folder_is_named() {
+    let world = World::new();
+    world.pytorch(SITE, "12.1");
+    world.open_to_all("home/env");
+    world.open_to_all(&format!("{SITE}/nvidia/cuda_nvrtc/lib"));
+
+    world.assert_reports("home/env; use chmod -R go-w");
 }
 
 #[test]

@@ -87,13 +87,16 @@ impl Trust {
 
         // This also fails for a loop of links, so the recursion below ends.
         let metadata = fs::metadata(path).map_err(|error| error.to_string())?;
-        self.writers(path, &metadata)?;
-        self.route(path)
+        self.route(path)?;
+        self.writers(path, &metadata)
     }
 
     fn route(&self, path: &Path) -> Result<(), String> {
         // Without a trailing slash, which would hide a link.
-        for step in path.components().as_path().ancestors() {
+        let steps: Vec<&Path> = path.components().as_path().ancestors().collect();
+
+        // From the root, so that one recursive chmod of the reported folder corrects everything.
+        for step in steps.into_iter().rev() {
             let metadata = fs::symlink_metadata(step).map_err(|error| error.to_string())?;
             if let Ok(target) = fs::read_link(step) {
                 self.owner(step, &metadata)?;
@@ -124,7 +127,7 @@ impl Trust {
         let is_shared =
             metadata.mode() & GROUP_WRITE != 0 && (has_list() || !self.has_group(metadata.gid()));
         if is_shared || metadata.mode() & OTHERS_WRITE != 0 {
-            return Err(format!("other users can write to {}; use chmod go-w", path.display()));
+            return Err(format!("other users can write to {}; use chmod -R go-w", path.display()));
         }
         Ok(())
     }
