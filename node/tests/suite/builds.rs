@@ -67,7 +67,8 @@ fn has_cuda(library: &str, line: &str) -> bool {
     let output = run(library, line);
     assert!(output.status.success(), "{line}: {output:?}");
     let commands = String::from_utf8(output.stdout).unwrap();
-    let build = commands.lines().find(|command| command.starts_with("cargo build")).unwrap();
+    let is_build = |line: &&str| line.starts_with("cargo build") || line.contains("build-release");
+    let build = commands.lines().find(is_build).unwrap();
     build.contains("--features atelier-node/cuda")
 }
 

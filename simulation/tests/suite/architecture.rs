@@ -53,8 +53,8 @@ const EDGES: &[(&str, &str, &str)] = &[
     ),
     (
         "node",
-        "artifacts backup blobs diffusion engine imaging net peer ports prompt proto raft state \
-         storage",
+        "adapters artifacts backup blobs diffusion engine imaging net peer ports prompt proto raft \
+         state storage",
         "client testing",
     ),
     ("client", "adapters health prompt proto workflow", ""),
