@@ -27,7 +27,7 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(30);
 const DRIVER: &str = "proc/driver/nvidia/gpus";
 /// The driver's program that creates device files.
 const MODPROBE: &str = "usr/bin/nvidia-modprobe";
-/// What CUDA, and whoever starts this peer, names the cards in that a process may use.
+/// The variable that lists the GPUs that a process may use.
 pub(crate) const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
 
 /// What was found last, and when.

@@ -28,6 +28,7 @@ use atelier_storage::{DiskId, identity};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
+use tokio::sync::watch;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
@@ -43,6 +44,8 @@ pub(super) struct OwnDisk {
     pub(super) id: DiskId,
     store: Arc<dyn Store>,
     unfit: Arc<OnceLock<String>>,
+    /// Has a receiver while the directory is being marked as unusable.
+    marking: watch::Sender<()>,
 }
 
 /// What a node says of its disk.
@@ -56,7 +59,7 @@ pub(super) struct DiskReport {
 
 impl OwnDisk {
     pub(super) fn new(node: u64, id: DiskId, store: Arc<dyn Store>) -> OwnDisk {
-        OwnDisk { node, id, store, unfit: Arc::default() }
+        OwnDisk { node, id, store, unfit: Arc::default(), marking: watch::Sender::new(()) }
     }
 
     /// Refuses a request that is meant for another disk.
@@ -97,12 +100,16 @@ impl OwnDisk {
              or holds a different entry: an older copy of its directory was restored, or its disk \
              lost acknowledged writes; {COME_BACK}"
         );
+
+        // Before the reason is visible, since that can start a shutdown.
+        let marking = self.marking.subscribe();
         if self.unfit.set(reason.clone()).is_err() {
             return;
         }
         let store = self.store.clone();
         tasks::spawn(async move {
             let noted = tasks::blocking(move || identity::give_up(store.as_ref(), &reason)).await;
+            drop(marking);
             if !matches!(noted, Ok(Ok(()))) {
                 tracing::warn!(
                     "cannot mark the directory as unusable; the data loss will be detected again \
@@ -110,6 +117,11 @@ impl OwnDisk {
                 );
             }
         });
+    }
+
+    /// Waits for the write of [`Self::went_back`]. Without it, the node could start again and vote.
+    pub(super) async fn finish_marking(&self) {
+        self.marking.closed().await;
     }
 
     /// Notes that the cluster writes what this version does not know. The directory is sound, and a later version goes

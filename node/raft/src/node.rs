@@ -177,6 +177,8 @@ impl RaftNode {
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::warn!(%error, "raft did not end in good order");
         }
+        self.inner.disk.finish_marking().await;
+
         let runtime = lock(&self.inner.home).0.take();
         let log_thread = lock(&self.inner.log_thread).take();
         let ended = tasks::blocking(move || {
