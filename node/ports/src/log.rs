@@ -1,6 +1,6 @@
 //! The port of the replicated log.
 
-use crate::view::View;
+use crate::view::{View, ViewHandle};
 use atelier_state::{Command, LogIndex, NodeId, Reply};
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +28,11 @@ pub trait Log: Send + Sync + 'static {
 
     /// Watches the applied state. A reader that is slow sees the newest one only.
     fn view(&self) -> watch::Receiver<View>;
+
+    /// Returns [`Log::view`] as a handle, whose readers cannot deadlock.
+    fn view_handle(&self) -> ViewHandle {
+        self.view().into()
+    }
 
     /// Asks for the read index: whatever anybody was told of before the question is in an entry at or below it. A leader
     /// knows it once a quorum has confirmed that it leads.
