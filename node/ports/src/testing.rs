@@ -4,8 +4,8 @@ use crate::view::View;
 use crate::{Clock, Entropy, Log, ProposeError, Proposed, RaftStatus};
 use atelier_state::{Command, LogIndex, NodeId};
 use futures_util::future::BoxFuture;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -40,6 +40,75 @@ impl Clock for TokioClock {
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         StillClock.sleep(duration)
+    }
+}
+
+/// Tokio's time, with a wall clock that the test sets.
+#[non_exhaustive]
+pub struct ScriptedClock {
+    origin: tokio::time::Instant,
+    wall_ms: AtomicU64,
+    is_wall_running: bool,
+}
+
+impl ScriptedClock {
+    /// Returns a clock whose wall time advances with tokio's time.
+    pub fn running(wall_ms: u64) -> Arc<Self> {
+        let origin = tokio::time::Instant::now();
+        Arc::new(Self { origin, wall_ms: wall_ms.into(), is_wall_running: true })
+    }
+
+    /// Returns a clock whose wall time changes only by [`ScriptedClock::set_wall_ms`].
+    pub fn stopped(wall_ms: u64) -> Arc<Self> {
+        let origin = tokio::time::Instant::now();
+        Arc::new(Self { origin, wall_ms: wall_ms.into(), is_wall_running: false })
+    }
+
+    /// Replaces the wall time that it was created with.
+    pub fn set_wall_ms(&self, wall_ms: u64) {
+        self.wall_ms.store(wall_ms, Ordering::SeqCst);
+    }
+}
+
+impl Clock for ScriptedClock {
+    fn now(&self) -> Duration {
+        self.origin.elapsed()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        let elapsed_ms = if self.is_wall_running { self.now().as_millis() as u64 } else { 0 };
+        self.wall_ms.load(Ordering::SeqCst) + elapsed_ms
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        StillClock.sleep(duration)
+    }
+}
+
+/// Advances by a tick whenever it is read. Its sleeps never end.
+#[non_exhaustive]
+pub struct TickingClock {
+    tick: Duration,
+    reads: AtomicU32,
+}
+
+impl TickingClock {
+    pub fn new(tick: Duration) -> Arc<Self> {
+        Arc::new(Self { tick, reads: AtomicU32::new(0) })
+    }
+}
+
+impl Clock for TickingClock {
+    fn now(&self) -> Duration {
+        self.tick * self.reads.fetch_add(1, Ordering::Relaxed)
+    }
+
+    fn wall_ms(&self) -> u64 {
+        0
+    }
+
+    fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
     }
 }
 
