@@ -69,7 +69,8 @@ fn build_directory() -> PathBuf {
 
 /// Returns how often a test repeats: `quick` times in `make test`, and `full` in `make test-full`.
 pub fn rounds<T>(quick: T, full: T) -> T {
-    if std::env::var_os("ATELIER_TEST_FULL").is_some() { full } else { quick }
+    // Nodes inherit the variable, and reject unknown ones that begin with `ATELIER_`.
+    if env::var_os("TEST_FULL").is_some() { full } else { quick }
 }
 
 /// Reserves TCP ports on loopback until this process ends.
