@@ -5,42 +5,23 @@
 use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts, CacheUsage, FetchError};
 use atelier_net::channel_pool::Lines;
 use atelier_net::system::{SystemClock, TonicDial};
+use atelier_ports::RaftStatus;
 use atelier_ports::blob_store::MemoryShelf;
 use atelier_ports::blobs::{BlobStore, MemoryBlobs};
+use atelier_ports::testing::TickingClock;
 use atelier_ports::view::View;
-use atelier_ports::{Clock, RaftStatus};
 use atelier_state::command::{Assign, Complete, RaiseFeatures, RegisterNode, SetArchive, Submit};
 use atelier_state::job::ArtifactRef;
 use atelier_state::{Archive, Command, Digest, JobId, LogIndex, NodeId, Reply, features};
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 const NODE: NodeId = NodeId(1);
-
-/// Advances whenever it is read, so that no two images have the same age.
-#[derive(Default)]
-struct Ticking(AtomicU64);
-
-impl Clock for Ticking {
-    fn now(&self) -> Duration {
-        Duration::from_millis(self.0.fetch_add(1, Ordering::Relaxed))
-    }
-
-    fn wall_ms(&self) -> u64 {
-        0
-    }
-
-    fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(std::future::pending())
-    }
-}
 
 /// One node whose store is full with three images.
 struct Node {
@@ -54,7 +35,8 @@ impl Node {
     fn new() -> Node {
         let (view, blobs) = (watch::Sender::new(View::default()), MemoryBlobs::default());
         let parts = ArtifactParts {
-            shelf: Arc::new(MemoryShelf::new(Arc::new(Ticking::default()))),
+            // No two images have the same age.
+            shelf: Arc::new(MemoryShelf::new(TickingClock::new(Duration::from_millis(1)))),
             lines: Arc::new(Lines::new(Arc::new(TonicDial))),
             status: watch::channel(RaftStatus { node: NODE, ..RaftStatus::default() }).1,
             view: view.subscribe(),

@@ -5,37 +5,19 @@ use crate::{ArtifactParts, ArtifactSettings};
 use atelier_engine::text_to_image::JobSpec;
 use atelier_net::channel_pool::Lines;
 use atelier_net::system::TonicDial;
+use atelier_ports::RaftStatus;
 use atelier_ports::blob_store::MemoryShelf;
+use atelier_ports::testing::TickingClock;
 use atelier_ports::view::View;
-use atelier_ports::{Clock, RaftStatus};
 use atelier_proto::client::v1::{Source, TextToImage};
 use atelier_state::{
     ArtifactRef, Assign, Command, Complete, JobId, LogIndex, NodeId, RegisterNode, Reply, Submit,
 };
-use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 const NODE: NodeId = NodeId(1);
 const STORE_BYTES: u64 = 400_000;
 const IMAGE_BYTES: u64 = 40_000;
-
-/// Advances by a second whenever it is read.
-#[derive(Default)]
-struct Ticking(AtomicU64);
-
-impl Clock for Ticking {
-    fn now(&self) -> Duration {
-        Duration::from_secs(self.0.fetch_add(1, Ordering::Relaxed))
-    }
-
-    fn wall_ms(&self) -> u64 {
-        0
-    }
-
-    fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(std::future::pending())
-    }
-}
 
 struct Node {
     artifacts: Artifacts,
@@ -45,7 +27,8 @@ struct Node {
 
 impl Node {
     fn new() -> Node {
-        let (view, clock) = (watch::Sender::new(View::default()), Arc::new(Ticking::default()));
+        let view = watch::Sender::new(View::default());
+        let clock = TickingClock::new(Duration::from_secs(1));
         let parts = ArtifactParts {
             shelf: Arc::new(MemoryShelf::new(clock.clone())),
             lines: Arc::new(Lines::new(Arc::new(TonicDial))),

@@ -10,7 +10,7 @@ use crate::tests::{World, world};
 use crate::{Backup, Preference, RestoreError, Selected};
 use atelier_ports::blob_store::Shelf;
 use atelier_ports::blobs::{BlobFault, Listed, MemoryBlobs};
-use atelier_ports::testing::{StillClock, TokioClock};
+use atelier_ports::testing::{ScriptedClock, StillClock};
 use atelier_ports::{Clock, Log, RaftStatus};
 use bytes::Bytes;
 use std::sync::Mutex;
@@ -93,34 +93,17 @@ impl BlobStore for Bucket {
 /// The prefix contains `backups`, which must not confuse a restore.
 const ROOT: &str = "s3://bucket/backups/prod";
 
-/// Tokio's clock, with a wall clock that only the test moves.
-struct SteppedClock(TokioClock, AtomicI64);
-
-impl Clock for SteppedClock {
-    fn now(&self) -> Duration {
-        self.0.now()
-    }
-
-    fn wall_ms(&self) -> u64 {
-        StillClock.wall_ms().saturating_add_signed(self.1.load(SeqCst))
-    }
-
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        self.0.sleep(duration)
-    }
-}
-
 struct Site {
     world: World,
     bucket: Arc<Bucket>,
-    clock: Arc<SteppedClock>,
+    clock: Arc<ScriptedClock>,
     settings: BackupSettings,
 }
 
 impl Site {
     fn new() -> Site {
         let bucket = Arc::new(Bucket::new());
-        let clock = Arc::new(SteppedClock(TokioClock(tokio::time::Instant::now()), 0.into()));
+        let clock = ScriptedClock::stopped(StillClock.wall_ms());
         Site { world: world(), bucket, clock, settings: BackupSettings::default() }
     }
 
@@ -186,7 +169,8 @@ async fn fifteen_days_give_three_full_and_twelve_incremental_across_restarts_and
     site.world.draw(1, "one").await;
     for day in 0..15 {
         // A late backup must not delay the next one.
-        site.clock.1.store(day * DAY_MS + day % 2 * DAY_MS * 9 / 10, SeqCst);
+        site.clock
+            .set_wall_ms(StillClock.wall_ms() + (day * DAY_MS + day % 2 * DAY_MS * 9 / 10) as u64);
         let nodes = [1, 2].map(|id| site.node("test", id, id as i64 == day % 2 + 1));
         run(&[&nodes[0], &nodes[1]], 900).await;
         for node in nodes {
@@ -205,7 +189,7 @@ async fn a_running_node_follows_steps_of_the_wall_clock_in_both_directions() {
     site.back_up(false).await.expect("made");
     let running = tokio::spawn(site.node("test", 1, true).run(CancellationToken::new()));
     for day in [0, 1, 1, 400, 2] {
-        site.clock.1.store(day * DAY_MS, SeqCst);
+        site.clock.set_wall_ms(StillClock.wall_ms() + (day * DAY_MS) as u64);
         tokio::time::sleep(Duration::from_secs(3)).await;
     }
     running.abort();

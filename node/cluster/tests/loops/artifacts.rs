@@ -55,7 +55,7 @@ async fn contract(shelf: &dyn Shelf) {
 
 #[tokio::test]
 async fn both_shelves_keep_the_contract() {
-    contract(&MemoryShelf::new(TestClock::new(WALL_MS))).await;
+    contract(&MemoryShelf::new(ScriptedClock::running(WALL_MS))).await;
     let directory = tempfile::tempdir().unwrap();
     contract(&DirectoryShelf::open(directory.path().join("artifacts")).unwrap()).await;
 }
@@ -139,7 +139,7 @@ async fn disks(count: u64, deaf: &[u64]) -> (Arc<PerfectCluster>, Vec<Disk>) {
         let (listener, address) = listener().await;
         let directory = tempfile::tempdir().unwrap();
         let shelf = Arc::new(DirectoryShelf::open(directory.path()).unwrap());
-        let clock = TestClock::new(WALL_MS);
+        let clock = ScriptedClock::running(WALL_MS);
         let log = cluster.log_at(node, &address);
         let peer = TestPeer::with(log, clock, shelf, LivenessTable::new(LEASE));
         if !deaf.contains(&node) {

@@ -65,7 +65,7 @@ async fn start(nodes: &[&[u64]]) -> (Arc<PerfectCluster>, Arc<TestPeer>) {
     first.work(Some(fleet(nodes[0])));
     for (node, memory) in (2..).zip(&nodes[1..]) {
         let shelf = Arc::new(MemoryShelf::new(first.clock.clone()));
-        let (log, clock) = (cluster.log(node), TestClock::new(WALL_MS));
+        let (log, clock) = (cluster.log(node), ScriptedClock::running(WALL_MS));
         TestPeer::sharing(log, clock, shelf, first.liveness.clone()).work(Some(fleet(memory)));
     }
     sleep(ms(3_000)).await;

@@ -19,7 +19,7 @@ async fn start(engines: &[Arc<FakeEngine>]) -> (Arc<PerfectCluster>, Arc<TestPee
     first.work(Some(engines[0].clone()));
     for (node, engine) in (2..).zip(&engines[1..]) {
         let shelf = Arc::new(MemoryShelf::new(first.clock.clone()));
-        let (log, clock) = (cluster.log(node), TestClock::new(WALL_MS));
+        let (log, clock) = (cluster.log(node), ScriptedClock::running(WALL_MS));
         TestPeer::sharing(log, clock, shelf, first.liveness.clone()).work(Some(engine.clone()));
     }
     sleep(ms(3_000)).await;

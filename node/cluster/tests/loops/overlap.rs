@@ -85,7 +85,7 @@ struct Studio {
 }
 
 fn studio(level: u32, engine: Arc<dyn Engine>, jobs: u128) -> Studio {
-    let (cluster, clock) = (PerfectCluster::new(Leads::Everyone), TestClock::new(WALL_MS));
+    let (cluster, clock) = (PerfectCluster::new(Leads::Everyone), ScriptedClock::running(WALL_MS));
     cluster.apply(Command::RaiseFeatures(RaiseFeatures { level }));
     (1..=jobs).for_each(|job| drop(cluster.apply(Command::Submit(submit(job)))));
     let store = CancellationToken::new();

@@ -34,7 +34,7 @@ impl Pool {
     fn at(level: u32) -> Pool {
         let cluster = PerfectCluster::new(Leads::Everyone);
         cluster.apply(Command::RaiseFeatures(RaiseFeatures { level }));
-        let clock = TestClock::new(WALL_MS);
+        let clock = ScriptedClock::running(WALL_MS);
         let shelf = MemoryShelf::new(clock.clone());
         let liveness = atelier_cluster::liveness::LivenessTable::new(LEASE);
         let peer = TestPeer::with(cluster.log(1), clock, Arc::new(shelf.clone()), liveness);
@@ -52,9 +52,12 @@ impl Pool {
         let (shelf, liveness) = (Arc::new(self.shelf.clone()), self.peer.liveness.clone());
         let peer = match node {
             1 => self.peer.clone(),
-            _ => {
-                TestPeer::sharing(self.cluster.log(node), TestClock::new(WALL_MS), shelf, liveness)
-            }
+            _ => TestPeer::sharing(
+                self.cluster.log(node),
+                ScriptedClock::running(WALL_MS),
+                shelf,
+                liveness,
+            ),
         };
         let engine = PaperPool::new(POOL, Protocol::ComfyUi);
         let worker = peer.work(Some(engine.clone()));
@@ -270,7 +273,7 @@ impl Traces for Spans {
 
 #[tokio::test(start_paused = true)]
 async fn the_span_of_a_workflows_node_lasts_until_the_next_begins() {
-    let (sink, clock) = (Arc::<Spans>::default(), TestClock::new(WALL_MS));
+    let (sink, clock) = (Arc::<Spans>::default(), ScriptedClock::running(WALL_MS));
     let entropy = Arc::new(TestEntropy::default());
     let tracer = Tracer::new(traces::Parts { sink: sink.clone(), clock, entropy, node: NodeId(1) });
     let parent = Context { trace: [1; 16], span: [1; 8], sampled: true, state: String::new() };

@@ -310,7 +310,7 @@ async fn a_whole_job_runs_on_a_worker_behind_the_network() {
     let leader = TestPeer::new(cluster.log_at(1, &first_address));
     leader.serve(first_listener);
     leader.lead();
-    let clock = TestClock::new(WALL_MS);
+    let clock = ScriptedClock::running(WALL_MS);
     let shelf = Arc::new(MemoryShelf::new(clock.clone()));
     let log = cluster.log_at(2, &second_address);
     let worker = TestPeer::with(log, clock, shelf, LivenessTable::new(LEASE));

@@ -24,7 +24,7 @@ async fn peers(count: u64) -> (Arc<PerfectCluster>, Vec<Arc<TestPeer>>) {
     let mut peers = Vec::new();
     for node in 1..=count {
         let (listener, address) = listener().await;
-        let clock = TestClock::new(WALL_MS);
+        let clock = ScriptedClock::running(WALL_MS);
         let shelf = Arc::new(MemoryShelf::new(clock.clone()));
         let log = cluster.log_at(node, &address);
         let peer = TestPeer::sharing(log, clock, shelf, liveness.clone());
@@ -247,7 +247,8 @@ async fn resumed_job_has_the_engine_warnings_once_from_their_level_on() {
     use atelier_state::{RaiseFeatures, features};
 
     for level in [features::WARNINGS - 1, features::WARNINGS] {
-        let (cluster, clock) = (PerfectCluster::new(Leads::Everyone), TestClock::new(WALL_MS));
+        let (cluster, clock) =
+            (PerfectCluster::new(Leads::Everyone), ScriptedClock::running(WALL_MS));
         // The node reports this level as its highest, so the leader raises no further.
         let liveness = Arc::new(LivenessTable::telling(LEASE, Arc::default(), level));
         let shelf = Arc::new(MemoryShelf::new(clock.clone()));

@@ -15,9 +15,10 @@ use atelier_engine::text_to_image::{JobSpec, TEXT_TO_IMAGE_KIND};
 use atelier_net::channel_pool::Lines;
 use atelier_ports::blob_store::{MemoryShelf, Shelf};
 use atelier_ports::members::{Members, MembersError};
+pub use atelier_ports::testing::ScriptedClock;
 use atelier_ports::view::View;
 use atelier_ports::{
-    Clock, Dial, DialError, Entropy, Line, Log, ProposeError, Proposed, Purpose, RaftStatus,
+    Dial, DialError, Entropy, Line, Log, ProposeError, Proposed, Purpose, RaftStatus,
 };
 use atelier_proto::client::v1::TextToImage;
 use atelier_state::{Command, Job, JobId, LogIndex, NodeId, Phase, Reply, State, Submit, audit};
@@ -51,32 +52,6 @@ pub async fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T
 }
 
 // -------------------------------------------------------------------------------------------- time
-
-#[derive(Clone)]
-pub struct TestClock {
-    origin: tokio::time::Instant,
-    wall_ms: u64,
-}
-
-impl TestClock {
-    pub fn new(wall_ms: u64) -> Arc<TestClock> {
-        Arc::new(TestClock { origin: tokio::time::Instant::now(), wall_ms })
-    }
-}
-
-impl Clock for TestClock {
-    fn now(&self) -> Duration {
-        self.origin.elapsed()
-    }
-
-    fn wall_ms(&self) -> u64 {
-        self.wall_ms + u64::try_from(self.origin.elapsed().as_millis()).expect("short")
-    }
-
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(tokio::time::sleep(duration))
-    }
-}
 
 #[derive(Default)]
 pub struct TestEntropy(AtomicU64);
@@ -425,7 +400,7 @@ impl Members for NotedMembers {
 pub struct TestPeer {
     pub node: NodeId,
     pub log: Arc<PerfectLog>,
-    pub clock: Arc<TestClock>,
+    pub clock: Arc<ScriptedClock>,
     pub proposer: Proposer,
     pub artifacts: Arc<Artifacts>,
     pub checkpoints: Arc<Checkpoints>,
@@ -443,14 +418,14 @@ pub const WALL_MS: u64 = 1_700_000_000_000;
 
 impl TestPeer {
     pub fn new(log: Arc<PerfectLog>) -> Arc<TestPeer> {
-        let clock = TestClock::new(WALL_MS);
+        let clock = ScriptedClock::running(WALL_MS);
         let shelf = Arc::new(MemoryShelf::new(clock.clone()));
         TestPeer::with(log, clock, shelf, LivenessTable::new(LEASE))
     }
 
     pub fn with(
         log: Arc<PerfectLog>,
-        clock: Arc<TestClock>,
+        clock: Arc<ScriptedClock>,
         shelf: Arc<dyn Shelf>,
         liveness: LivenessTable,
     ) -> Arc<TestPeer> {
@@ -459,7 +434,7 @@ impl TestPeer {
 
     pub fn sharing(
         log: Arc<PerfectLog>,
-        clock: Arc<TestClock>,
+        clock: Arc<ScriptedClock>,
         shelf: Arc<dyn Shelf>,
         liveness: Arc<LivenessTable>,
     ) -> Arc<TestPeer> {

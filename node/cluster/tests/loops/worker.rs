@@ -69,8 +69,12 @@ async fn many_jobs_share_two_workers_and_none_is_drawn_twice() {
     let peer = TestPeer::new(cluster.log(1));
     peer.lead();
     let shelf = Arc::new(MemoryShelf::new(peer.clock.clone()));
-    let other =
-        TestPeer::sharing(cluster.log(2), TestClock::new(WALL_MS), shelf, peer.liveness.clone());
+    let other = TestPeer::sharing(
+        cluster.log(2),
+        ScriptedClock::running(WALL_MS),
+        shelf,
+        peer.liveness.clone(),
+    );
     let engines = [FakeEngine::new(2, ms(50)), FakeEngine::new(2, ms(50))];
     let _first = peer.work_as(Some(engines[0].clone()), |settings| settings.slots = 3);
     let _second = other.work_as(Some(engines[1].clone()), |settings| settings.slots = 3);
@@ -140,7 +144,7 @@ async fn a_lease_that_its_living_holder_forgot_is_taken_back() {
         .await;
     let shared = TestPeer::sharing(
         lone.cluster.log(2),
-        TestClock::new(WALL_MS),
+        ScriptedClock::running(WALL_MS),
         Arc::new(MemoryShelf::new(lone.peer.clock.clone())),
         lone.peer.liveness.clone(),
     );

@@ -144,28 +144,13 @@ async fn forward(
 mod tests {
     use super::super::capacity::{Capacity, Lane};
     use super::*;
-    use futures_util::future::{BoxFuture, pending};
+    use atelier_ports::testing::TokioClock;
+    use futures_util::future::pending;
     use http_body_util::Full;
     use tokio::time::{Instant, sleep};
 
-    struct PausedClock(Instant);
-
-    impl Clock for PausedClock {
-        fn now(&self) -> Duration {
-            self.0.elapsed()
-        }
-
-        fn wall_ms(&self) -> u64 {
-            0
-        }
-
-        fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-            Box::pin(sleep(duration))
-        }
-    }
-
     async fn permit() -> (Arc<Permit>, Arc<dyn Clock>) {
-        let clock = Arc::new(PausedClock(Instant::now()));
+        let clock = Arc::new(TokioClock(Instant::now()));
         let permit = Capacity::new().enter(Lane::Images, None, &*clock).await;
         (Arc::new(permit.expect("the lane is free")), clock)
     }

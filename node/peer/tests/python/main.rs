@@ -12,48 +12,13 @@ mod tools;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Arc;
+use std::time::Duration;
 
-use atelier_engine::port::{
-    self, Engine, EngineError, EngineEvent, EngineInfo, EngineState, ImageDefaults, Work,
-};
+use atelier_engine::port::Engine;
+use atelier_engine::testing::PaperEngine;
 use atelier_peer::config::{Config, Member};
 use atelier_peer::peer::{Listeners, Outside, Peer};
-use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, watch};
-use tokio_util::sync::CancellationToken;
-
-/// Draws the same few bytes at once.
-struct Instant(watch::Sender<EngineState>);
-
-impl Engine for Instant {
-    fn run(
-        &self,
-        _request: Work,
-        _events: mpsc::Sender<EngineEvent>,
-        _stop: CancellationToken,
-    ) -> BoxFuture<'_, Result<Vec<port::Output>, EngineError>> {
-        let (media_type, data) = ("image/png".to_owned(), b"a picture".as_slice().into());
-        Box::pin(async {
-            Ok(vec![port::Output { image: 0, media_type, data, warnings: Vec::new() }])
-        })
-    }
-
-    fn ready(&self) -> watch::Receiver<EngineState> {
-        self.0.subscribe()
-    }
-}
-
-fn instant() -> Arc<dyn Engine> {
-    let info = EngineInfo {
-        class: "instant".to_owned(),
-        model: "none".to_owned(),
-        serves: None,
-        images: Some(ImageDefaults { width: 16, height: 16, steps: 1, guided: false }),
-        files: Arc::default(),
-    };
-    Arc::new(Instant(watch::Sender::new(EngineState::Ready(info))))
-}
 
 /// Returns the interpreter of an environment that `.ci/setup` installs, or reports the test as skipped.
 fn python_with(packages: &str) -> Option<PathBuf> {
@@ -107,7 +72,7 @@ fn run(python: &Path, address: &str, generated: &Path) -> Output {
 async fn a_client_generated_by_grpcio_tools_works_unmodified() {
     let Some(python) = python_with("grpc") else { return };
     let directory = tempfile::tempdir().unwrap();
-    let (peer, address) = start(directory.path(), instant()).await;
+    let (peer, address) = start(directory.path(), Arc::new(PaperEngine::new(Duration::ZERO))).await;
     let generated = directory.path().to_owned();
     let ran = tokio::task::spawn_blocking(move || run(&python, &address, &generated));
     let output = ran.await.unwrap();
