@@ -5,6 +5,10 @@
 //! own tasks too. A group can be paused as by SIGSTOP and killed as by SIGKILL: not one of its tasks
 //! runs another line.
 
+mod failures;
+
+pub use failures::{Failures, TaskFailure, propagate_panic};
+
 use futures_util::future::Either;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
