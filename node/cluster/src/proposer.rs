@@ -19,9 +19,7 @@ use crate::worker::AcceptTimes;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::tasks;
 use atelier_ports::{Clock, Entropy, Log};
-use atelier_state::Author;
 use atelier_state::command::Command;
-use atelier_state::fleet::FleetChange;
 use atelier_state::limits::ENTRY_BYTES_MAX;
 use atelier_state::reply::{LogIndex, Reply};
 use batcher::{Batcher, Next};
@@ -243,7 +241,7 @@ impl Proposer {
         let doubtful = Arc::new(AtomicBool::new(false));
         let (answer, answered) = oneshot::channel();
         let deadline = self.clock.now() + within;
-        let ask = Ask { command, deadline, doubtful: doubtful.clone(), answer };
+        let ask = Ask { command, bytes, deadline, doubtful: doubtful.clone(), answer };
         Ok((ask, Answer { doubtful, answered }))
     }
 }
@@ -252,6 +250,7 @@ impl Proposer {
 #[derive(Debug)]
 struct Ask {
     command: Command,
+    bytes: usize,
     // Of the port's monotonic clock. The caller judges it; here it bounds an attempt.
     deadline: Duration,
     // Some attempt may have been applied.
@@ -345,61 +344,22 @@ async fn run(
 }
 
 fn take(batcher: &mut Batcher<Ask>, ask: Ask, now: Duration) {
-    let bytes = bytes_of(&ask.command);
+    let bytes = ask.bytes;
     batcher.push(ask, bytes, now);
 }
 
-/// Bounds a command's bytes in an entry from above: tags and numbers are counted at their longest.
+/// Returns an upper bound of a command's bytes in an entry.
 fn bytes_of(command: &Command) -> usize {
+    /// Covers the entry's framing, and a submission's tags and numbers at their longest.
     const FIXED: usize = 128;
-    const ARTIFACT: usize = 64;
-    const HOLDER: usize = 12;
-    const JOB: usize = 20;
-    const FRAME: usize = 32;
-    let varied = match command {
-        Command::Submit(submit) => submit.text_bytes(),
-        Command::Complete(complete) => {
-            let artifacts = complete.artifacts.iter();
-            let bytes = artifacts.map(|a| ARTIFACT + a.media_type.len() + HOLDER * a.holders.len());
-            bytes.sum::<usize>() + atelier_state::warning::encoded_bytes(&complete.warnings)
-        }
-        Command::Fail(fail) | Command::FailExternal(fail) => fail.error.len(),
-        Command::EndAttempt(fail, _) | Command::TooLarge(fail, _) => FRAME + fail.error.len(),
-        Command::ChangeFleet(FleetChange::ReportMemory(_, it)) => it.class.len() + it.model.len(),
-        Command::OnBehalfOf(_, command) => bytes_of(command) - FIXED + FRAME,
-        Command::Cancel(cancel) => cancel.reason.len(),
-        Command::Forget(forget) => JOB * forget.jobs.len(),
-        Command::AllocateNode(allocate) => allocate.address.len(),
-        Command::RegisterNode(node) => node.address.len() + node.class.len() + node.model.len(),
-        Command::RemoveNode(remove) => bytes_of_author(&remove.author),
-        Command::Release(release) => JOB * release.jobs.len(),
-        Command::ForgetKeys(forget) => {
-            forget.keys.iter().map(|it| FRAME + it.tenant.len() + it.key.len()).sum()
-        }
-        Command::SetSettings(set) => {
-            let changes = set.changes.iter().map(|change| FRAME + change.key.len());
-            changes.sum::<usize>() + bytes_of_author(&set.author)
-        }
-        Command::SetNode(set) => {
-            let labels = set.labels_set.iter().map(|(label, value)| label.len() + value.len());
-            let removed = set.labels_removed.iter().map(String::len);
-            let texts = labels.chain(removed).map(|bytes| FRAME + bytes);
-            texts.sum::<usize>() + bytes_of_author(&set.author)
-        }
-        Command::NoteAct(note) => note.act.len() + bytes_of_author(&note.author),
-        Command::Assign(_)
-        | Command::Revoke(_)
-        | Command::Expire(_)
-        | Command::SetArchive(_)
-        | Command::RaiseFeatures(_)
-        | Command::Mark => 0,
-        _ => prost::Message::encoded_len(&atelier_codec::command_to_proto(command)),
-    };
-    FIXED + varied
-}
+    const ON_BEHALF_OF: usize = 32;
 
-fn bytes_of_author(author: &Author) -> usize {
-    author.who.len() + author.why.len()
+    match command {
+        // Measuring copies a command's strings, which the submit path avoids.
+        Command::Submit(submit) => FIXED + submit.text_bytes(),
+        Command::OnBehalfOf(_, command) => ON_BEHALF_OF + bytes_of(command),
+        _ => FIXED + prost::Message::encoded_len(&atelier_codec::command_to_proto(command)),
+    }
 }
 
 #[cfg(test)]
