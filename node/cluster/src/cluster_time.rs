@@ -152,11 +152,7 @@ impl Clock for ClusterClock {
         }
         Box::pin(async {
             let mut settled = self.time.settled.subscribe();
-            tokio::select! {
-                // The sender is ours, so it lives.
-                _ = settled.wait_for(|settled| *settled) => {}
-                () = self.own.sleep(HOLD_MAX) => {}
-            }
+            self.own.timeout(HOLD_MAX, settled.wait_for(|settled| *settled)).await;
         })
     }
 

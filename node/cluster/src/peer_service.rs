@@ -173,7 +173,7 @@ impl PeerService {
     /// Describes the members, and with `with_workers` every other node of the state.
     fn peers(&self, with_workers: bool) -> Vec<PeerLiveness> {
         let status = self.parts.log.status().borrow().clone();
-        let View { state, applied } = self.parts.log.view().borrow().clone();
+        let View { state, applied } = self.parts.log.view_handle().get();
         let (now, liveness) = (self.parts.clock.now(), self.parts.liveness.get());
         let roster =
             with_workers.then(|| state.nodes().map(|(node, _)| node)).into_iter().flatten();
@@ -210,14 +210,10 @@ impl PeerService {
         let mut digest = None;
         let mut bytes = BytesMut::new();
         loop {
-            let chunk = tokio::select! {
-                biased;
-                chunk = chunks.message() => chunk?,
-                () = self.parts.clock.sleep(CHUNK_WAIT) => {
-                    return Err(Status::deadline_exceeded("the next chunk did not come in time"));
-                }
+            let Some(chunk) = self.parts.clock.timeout(CHUNK_WAIT, chunks.message()).await else {
+                return Err(Status::deadline_exceeded("the next chunk did not come in time"));
             };
-            let Some(chunk) = chunk else { break };
+            let Some(chunk) = chunk? else { break };
             if digest.is_none() {
                 self.check_cluster(&chunk.cluster)?;
                 digest = Some(read_digest(&chunk.digest)?);
@@ -296,10 +292,10 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<PutArtifactChunk>>,
     ) -> Result<Response<PutArtifactReply>, Status> {
-        let _permit = tokio::select! {
-            biased;
-            Ok(permit) = self.arrivals.acquire() => permit,
-            () = self.parts.clock.sleep(ARRIVAL_WAIT) => return Err(exhausted("arriving artifacts")),
+        let Some(Ok(_permit)) =
+            self.parts.clock.timeout(ARRIVAL_WAIT, self.arrivals.acquire()).await
+        else {
+            return Err(exhausted("arriving artifacts"));
         };
         let tenant = request.metadata().get_bin(UPLOAD_TENANT).and_then(|it| it.to_bytes().ok());
         let tenant = tenant.map(|it| String::from_utf8_lossy(&it).into_owned());
@@ -407,7 +403,7 @@ impl Peer for PeerService {
                 Change::Replace(NodeId(swap.leaves), NodeId(swap.comes))
             }
             Some(WireChange::TransferLeader(to)) => {
-                let avoided = self.parts.log.view().borrow().unfit_to_lead();
+                let avoided = self.parts.log.view_handle().get().unfit_to_lead();
                 Change::Transfer((to != 0).then_some(NodeId(to)), avoided)
             }
             None => return Err(Status::invalid_argument("this node does not support the change")),
@@ -427,7 +423,7 @@ impl Peer for PeerService {
     async fn greet(&self, request: Request<GreetRequest>) -> Result<Response<GreetReply>, Status> {
         let GreetRequest { cluster, node } = request.into_inner();
         let status = self.parts.log.status().borrow().clone();
-        let view = self.parts.log.view().borrow().clone();
+        let view = self.parts.log.view_handle().get();
         let removed = cluster == self.parts.cluster && is_removed(&status, &view, NodeId(node));
         let is_newcomer = status.learners.contains(&status.node) && !status.has_voted;
         let engine = self.parts.engine.as_ref().map(|engine| engine.borrow().clone());
@@ -466,7 +462,7 @@ impl Peer for PeerService {
                 "this cluster has no token; set cluster_token on its nodes, or use `atelier member add`",
             ));
         };
-        let state = self.parts.log.view().borrow().state.clone();
+        let state = self.parts.log.view_handle().state();
         let level = state.features();
         // The oldest releases report no level, and send no node credential.
         if features < level && (features > 0 || state.auth().is_closed()) {

@@ -8,7 +8,7 @@
 use atelier_engine::port::{EngineStep, Preview, StageTimes};
 use atelier_net::channel_pool::Lines;
 use atelier_ports::tasks;
-use atelier_ports::view::View;
+use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, Purpose, RaftStatus};
 use atelier_proto::peer::v1::{ProgressReply, WatchProgressRequest};
 use atelier_state::job::JobId;
@@ -156,7 +156,7 @@ impl ProgressFollower {
 
     /// Returns whether this node may have a worker's steps, and the addresses of the others that may.
     fn sources(&self, worker: NodeId) -> (bool, Vec<String>) {
-        let state = self.view.borrow().state.clone();
+        let state = self.state();
         let status = self.status.borrow();
         if worker == status.node {
             return (true, Vec::new());
@@ -171,9 +171,13 @@ impl ProgressFollower {
         (false, status.addresses.get(&worker).or(of_node).cloned().into_iter().collect())
     }
 
+    fn state(&self) -> atelier_state::State {
+        ViewHandle::from(self.view.clone()).state()
+    }
+
     /// Whether an ephemeral worker still holds a lease, so that its steps go on elsewhere.
     fn may_have_moved(&self, (job, token): (JobId, FencingToken)) -> bool {
-        let state = &self.view.borrow().state;
+        let state = self.state();
         let lease = state.job(job).and_then(|job| job.lease());
         lease.is_some_and(|lease| lease.token == token && state.admission(lease.node).is_some())
     }
@@ -191,11 +195,7 @@ impl ProgressFollower {
             cluster: self.cluster.clone(),
             previews,
         };
-        let reply = tokio::select! {
-            biased;
-            reply = peer.watch_progress(request) => reply.ok()?,
-            () = self.clock.sleep(HEAD_WAIT) => return None,
-        };
+        let reply = self.clock.timeout(HEAD_WAIT, peer.watch_progress(request)).await?.ok()?;
         Some(newest(reply.into_inner()))
     }
 }

@@ -1,26 +1,26 @@
 //! The worker: registers the node, runs the jobs that are leased to it and sends heartbeats.
 //!
-//! ```text
-//!   part ─────────┐              ┌─► Duties (pure): start, stop
-//!   engine state ─┼─► one loop ──┼─► registration ─► Link
-//!   attempts end ─┤              └─► attempts: Engine ─► images ─► Complete or Fail ─► Link
-//!   shutdown ─────┘                       │
-//!                    heartbeats ◄── what runs
-//! ```
+//! | State | Event | Action | Next state |
+//! |---|---|---|---|
+//! | working | its part or its engine changes, a registration ends, a tick | reconcile | working |
+//! | working | an attempt ends | drop it from the heartbeats | working |
+//! | working | shutdown, or the link closes | withdraw the slots | draining |
+//! | draining | the grace period ends | hand the running jobs over | draining |
+//! | draining | all leases are returned, or a timeout | stop attempts and heartbeats | ended |
 //!
-//! Owns this node's process as the cluster knows it: its incarnation, slots and attempts. It must
-//! not know how pictures are drawn, nor who schedules. No message tells it what to do: its leases
-//! are in its part of the state, which it reads through a [`Link`], on a member and on an ephemeral
-//! worker alike. Each lease is started once, by its token. A peer without an engine registers
-//! with no slots, so that it is known and heard.
+//! Owns this process as the cluster knows it: its incarnation, slots and attempts. It must not know
+//! how images are generated, nor who schedules. It receives no orders: it reads its leases from its
+//! part of the state, through a [`Link`], on a member and on an ephemeral worker alike. To
+//! *reconcile* is to make the registration and the attempts match that part. Each lease is started
+//! once, by its token. A node without an engine registers with no slots.
 //!
-//! On shutdown it takes its slots out of the roster, and hands its jobs over with their checkpoints.
-//! The jobs of served models and pools have none, so they first get a grace period to finish.
-//! The proposer must outlive it.
+//! Image jobs are handed over with their checkpoints. The jobs of served models and pools have none,
+//! so they get a grace period to finish. The proposer must outlive the worker.
 
 mod attempt;
 mod catalog;
 mod checkpointer;
+mod drain;
 mod health;
 mod heartbeat;
 mod job_error;
@@ -30,6 +30,7 @@ mod lookahead;
 mod member;
 mod meter;
 mod overlap;
+mod parts;
 mod reconcile;
 mod registration;
 mod uploads;
@@ -38,29 +39,17 @@ pub use health::AcceptTimes;
 pub use link::{LeaseKey, LeaseLink, Link, Progress, Signs};
 pub(crate) use member::MemberLink;
 pub(crate) use overlap::ADVANCE_WAIT_MAX;
+pub use parts::{LinkedParts, SupervisorParts, SupervisorSettings};
 pub use reconcile::{Assignment, Duties, Duty};
 pub use registration::BETWEEN_CLASSES;
 
-use crate::liveness::LivenessTable;
-use crate::progress::ProgressBoard;
-use crate::proposer::Proposer;
-use crate::traces::Tracer;
-use atelier_artifacts::Artifacts;
-use atelier_artifacts::checkpoints::Checkpoints;
-use atelier_engine::port::{Engine, EngineState};
-use atelier_net::channel_pool::Lines;
+use atelier_engine::port::EngineState;
 use atelier_ports::model_store::ModelStore;
 use atelier_ports::tasks;
-use atelier_ports::{Clock, Log};
-use atelier_state::command::{Command, Revoke};
-use atelier_state::job::JobId;
-use atelier_state::lease::RevokeReason;
-use atelier_state::limits;
 use atelier_state::mutants::{self, Mutant};
 use atelier_state::part::{Outcome, Part};
-use atelier_state::roster::NodeId;
+use atelier_state::{JobId, RegisterNode, limits};
 use attempt::{AttemptParts, Orders};
-use futures_util::future::{join, join_all};
 use futures_util::stream::{BoxStream, StreamExt};
 use health::Health;
 use member::MemberLeases;
@@ -75,112 +64,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use uploads::Uploads;
 
-/// What the supervisor works with.
-#[derive(Clone)]
-pub struct SupervisorParts {
-    /// This node's log, for its view and status.
-    pub log: Arc<dyn Log>,
-    /// The way into the log.
-    pub proposer: Proposer,
-    /// Draws; none on a witness.
-    pub engine: Option<Arc<dyn Engine>>,
-    /// Keeps the pictures.
-    pub artifacts: Arc<Artifacts>,
-    /// Keeps what an attempt has reached, and knows what earlier ones have.
-    pub checkpoints: Arc<Checkpoints>,
-    /// Takes the steps.
-    pub board: Arc<ProgressBoard>,
-    /// Takes this node's own signs of life while it leads.
-    pub liveness: Arc<LivenessTable>,
-    /// The way to the leader.
-    pub lines: Arc<Lines>,
-    /// For waits and stamps.
-    pub clock: Arc<dyn Clock>,
-    /// Tells attempts to whoever collects traces.
-    pub tracer: Tracer,
-    /// Hears of each attempt as it begins, to count it; must return at once.
-    pub census: Arc<dyn Fn(&Assignment) + Send + Sync>,
-    /// Hears when this node takes the lead over: who had it before, and for how long nobody did; must
-    /// return at once.
-    pub taken_over: Arc<dyn Fn(NodeId, Duration) + Send + Sync>,
-}
-
-/// What the supervisor works with, wherever the state is.
-#[derive(Clone)]
-#[non_exhaustive]
-pub struct LinkedParts {
-    /// Reads the state and proposes.
-    pub link: Arc<dyn Link>,
-    /// Carries heartbeats, progress, inputs and checkpoints.
-    pub leases: Arc<dyn LeaseLink>,
-    /// `None` on a node that does not generate.
-    pub engine: Option<Arc<dyn Engine>>,
-    /// For waits and stamps.
-    pub clock: Arc<dyn Clock>,
-    /// As [`SupervisorParts::tracer`].
-    pub tracer: Tracer,
-    /// As [`SupervisorParts::census`].
-    pub census: Arc<dyn Fn(&Assignment) + Send + Sync>,
-}
-
-impl LinkedParts {
-    /// Creates parts that neither trace nor count attempts.
-    pub fn new(
-        link: Arc<impl Link + LeaseLink>,
-        engine: Option<Arc<dyn Engine>>,
-        clock: Arc<dyn Clock>,
-    ) -> LinkedParts {
-        let (tracer, census) = (Tracer::default(), Arc::new(|_: &Assignment| {}));
-        LinkedParts { link: link.clone(), leases: link, engine, clock, tracer, census }
-    }
-}
-
-/// Who this worker is.
-#[derive(Clone, Debug)]
-pub struct SupervisorSettings {
-    /// Name of the cluster; a leader of another one refuses.
-    pub cluster: String,
-    /// This node.
-    pub node: NodeId,
-    /// Where its gRPC listens, `http://host:port`.
-    pub address: String,
-    /// Jobs that it holds at a time for each of its engines that is ready. Default 1; it then gets
-    /// the next image job in advance, shortly before one ends.
-    pub slots: u32,
-    /// Steps between checkpoints. Default 0: after each step that costs more than a quarter of a
-    /// second.
-    pub checkpoint_steps: u32,
-    /// It votes, and never has an engine.
-    pub witness: bool,
-    /// The served model of its engine, so that it is registered before the engine is ready.
-    pub serves: Option<Arc<str>>,
-    /// Silence after which the leader takes leases back; a beat goes out eight times as often.
-    /// Default 2 s, the same on all nodes.
-    pub lease: Duration,
-    /// For giving everything back at shutdown. Default 5 s.
-    pub drain: Duration,
-}
-
-impl SupervisorSettings {
-    /// Makes the defaults for a node.
-    pub fn new(cluster: impl Into<String>, node: NodeId, address: impl Into<String>) -> Self {
-        SupervisorSettings {
-            cluster: cluster.into(),
-            node,
-            address: address.into(),
-            slots: 1,
-            checkpoint_steps: 0,
-            witness: false,
-            serves: None,
-            lease: Duration::from_secs(2),
-            drain: Duration::from_secs(5),
-        }
-    }
-}
-
-/// How long a worker without leases says farewell.
-const FAREWELL_MAX: Duration = Duration::from_millis(500);
-
 /// The worker's loop.
 pub struct Supervisor {
     parts: LinkedParts,
@@ -188,8 +71,8 @@ pub struct Supervisor {
     // The mutex is never locked. It makes the supervisor `Sync`, which a boxed stream is not.
     changes: tokio::sync::Mutex<BoxStream<'static, ()>>,
     engine_state: watch::Receiver<EngineState>,
-    // There is no engine, or it will not say anything more.
-    engine_is_mute: bool,
+    // There is no engine, or its state will not change again.
+    is_engine_closed: bool,
     models: Option<Arc<dyn ModelStore>>,
     grace: Duration,
     registration: Registration,
@@ -242,10 +125,11 @@ impl Supervisor {
             Some(engine) => engine.ready(),
             None => watch::channel(EngineState::Unfit("this node has no engine".to_owned())).1,
         };
-        // Rises with each start as long as the wall clock does; where it went back, the roster
-        // tells.
+
+        // It rises with each start. If the wall clock went back, registration corrects it.
         let incarnation = parts.clock.wall_ms().max(1);
         let signs = Signs { incarnation, running: Vec::new() };
+
         let pool = parts.engine.as_ref().and_then(|engine| engine.pool());
         Supervisor {
             registration: Registration::new(&settings, incarnation).in_pool(pool),
@@ -256,7 +140,7 @@ impl Supervisor {
             settings,
             changes,
             engine_state,
-            engine_is_mute: false,
+            is_engine_closed: false,
             models: None,
             grace: Duration::ZERO,
             registering: JoinSet::new(),
@@ -292,9 +176,14 @@ impl Supervisor {
         let beats_end = CancellationToken::new();
         let beats = self.parts.leases.heartbeats(self.signs.subscribe(), beats_end.clone());
         let beater = tasks::spawn(beats);
+
         let health = self.health.clone().run(self.signs.subscribe());
-        let (node, parts, uploads) = (self.settings.node, self.parts.clone(), self.uploads.clone());
-        let catalog = catalog::keep_reporting(node, parts, uploads, self.signs.subscribe());
+        let catalog = catalog::keep_reporting(
+            self.settings.node,
+            self.parts.clone(),
+            self.uploads.clone(),
+            self.signs.subscribe(),
+        );
         let lookahead = lookahead::run(self.parts.clone(), self.signs.subscribe());
         tokio::select! {
             biased;
@@ -303,6 +192,7 @@ impl Supervisor {
             never = health => match never {},
             never = catalog => match never {},
         }
+
         self.drain().await;
         beats_end.cancel();
         if let Err(error) = beater.await {
@@ -311,23 +201,26 @@ impl Supervisor {
     }
 
     async fn work(&mut self, shutdown: &CancellationToken) {
+        self.reconcile();
+
         loop {
-            self.attend();
-            loop {
-                match self.next_event(shutdown).await {
-                    Event::Shutdown => return,
-                    Event::Part if mutants::is(Mutant::LostWakeup) => {}
-                    // The tick would hide that bug.
-                    Event::Tick if mutants::is(Mutant::LostWakeup) && self.has_leases() => {}
-                    Event::Part | Event::Engine => break,
-                    Event::Tick => break self.registration.tick(),
-                    Event::Registered(registered) => {
-                        self.registration.take(registered);
-                        break;
-                    }
-                    // Duties come from the part, and that has not changed.
-                    Event::AttemptEnded(task) => self.end_attempts(task),
+            match self.next_event(shutdown).await {
+                Event::Part if mutants::is(Mutant::LostWakeup) => {}
+                // The tick would hide that bug.
+                Event::Tick if mutants::is(Mutant::LostWakeup) && self.has_leases() => {}
+
+                Event::Part | Event::Engine => self.reconcile(),
+                Event::Tick => {
+                    self.registration.tick();
+                    self.reconcile();
                 }
+                Event::Registered(registered) => {
+                    self.registration.take(registered);
+                    self.reconcile();
+                }
+                // Duties come from the part, and that has not changed.
+                Event::AttemptEnded(task) => self.end_attempts(task),
+                Event::Shutdown => return,
             }
         }
     }
@@ -346,31 +239,28 @@ impl Supervisor {
                 Some(()) => Event::Part,
                 None => Event::Shutdown,
             },
-            changed = self.engine_state.changed(), if !self.engine_is_mute => {
-                self.engine_is_mute = changed.is_err();
+            changed = self.engine_state.changed(), if !self.is_engine_closed => {
+                self.is_engine_closed = changed.is_err();
                 Event::Engine
             }
-            // For what comes with neither: that this node has become a member.
+            // No event announces that this node has become a member.
             () = self.parts.clock.sleep(self.settings.lease) => Event::Tick,
         }
     }
 
     /// Brings registration and attempts in line with the part and the engine.
-    fn attend(&mut self) {
+    fn reconcile(&mut self) {
         let running: Vec<JobId> = self.running.keys().map(|(job, _)| *job).collect();
         let part = self.parts.link.part(&running);
-        // Before they are looked at: a later change wakes the loop again.
+
+        // First, so that a change during the read wakes the loop again.
         self.engine_state.mark_unchanged();
         let engines = self.parts.engine.as_ref().map_or_else(Vec::new, |engine| engine.engines());
-        if self.registering.is_empty()
-            && self.parts.link.is_member()
-            && let Some(register) = self.registration.wanted(&part, &engines)
-        {
-            let (link, clock) = (self.parts.link.clone(), self.parts.clock.clone());
-            let registering =
-                registration::register(link, clock, register, self.registration.protocol());
-            self.registering.spawn(tasks::joined(registering));
+        let may_register = self.registering.is_empty() && self.parts.link.is_member();
+        if may_register && let Some(record) = self.registration.wanted(&part, &engines) {
+            self.registering.spawn(tasks::joined(self.register(record)));
         }
+
         let incarnation = self.registration.incarnation();
         for duty in self.duties.decide_from(&part, incarnation) {
             match duty {
@@ -378,7 +268,12 @@ impl Supervisor {
                 Duty::Stop { job, token } => self.stop((job, token), &part),
             }
         }
-        self.tell_signs();
+        self.update_heartbeat();
+    }
+
+    fn register(&self, record: RegisterNode) -> impl Future<Output = Registered> + use<> {
+        let LinkedParts { link, clock, .. } = &self.parts;
+        registration::register(link.clone(), clock.clone(), record, self.registration.protocol())
     }
 
     fn has_leases(&self) -> bool {
@@ -386,21 +281,27 @@ impl Supervisor {
     }
 
     fn start(&mut self, assignment: Assignment, part: &Part) {
-        let key = (assignment.job, assignment.token);
+        let Assignment { job, token, .. } = assignment;
         let Some(engine) = self.parts.engine.clone() else {
-            // Nobody gives a lease to a node without slots. The reaper takes it back all the same.
-            return self.duties.finished(key);
+            // A node without slots gets no lease. If it did, the leader would revoke it.
+            return self.duties.finished((job, token));
         };
-        let (node, job, token) = (self.settings.node, assignment.job, assignment.token);
+
+        let node = self.settings.node;
         tracing::info!(%node, %job, %token, "attempt begins");
         self.works += 1;
         (self.parts.census)(&assignment);
-        let record = part.node.as_ref().filter(|node| node.serves.is_none());
-        if record.is_some() && !self.running.is_empty() {
+
+        let image_node = part.node.as_ref().filter(|node| node.serves.is_none());
+        if image_node.is_some() && !self.running.is_empty() {
             engine.plan_ahead(&assignment.kind, &assignment.parameters);
         }
         // With more slots than engines, the next job is there anyway.
-        let slots = record.filter(|_| self.settings.slots == 1).map(|it| it.slots.max(1) as usize);
+        let slots = match image_node {
+            Some(node) if self.settings.slots == 1 => Some(node.slots.max(1) as usize),
+            _ => None,
+        };
+
         let parts = AttemptParts {
             turn: self.turns.join(self.works, slots),
             engine,
@@ -415,37 +316,25 @@ impl Supervisor {
             work: self.works,
             checkpoint_steps: self.settings.checkpoint_steps,
         };
+
         let orders = Orders::default();
         let attempt = attempt::run(parts, assignment, orders.clone());
         let span = tracing::info_span!("job", %node, %job, %token);
         let task = self.attempts.spawn(tasks::joined(attempt.instrument(span))).id();
-        self.running.insert(key, Running { task, orders });
+        self.running.insert((job, token), Running { task, orders });
     }
 
     fn stop(&mut self, key: LeaseKey, part: &Part) {
         let (job, token) = key;
         tracing::info!(node = %self.settings.node, %job, %token, "lease has ended, attempt stops");
-        if let Some(running) = self.running.get(&key) {
-            let outcome = part.outcomes.get(&job);
-            if matches!(outcome, None | Some(Outcome::Unknown | Outcome::Unfinished)) {
-                running.orders.taken_back.cancel();
-            }
-            running.orders.stop.cancel();
-        }
-    }
+        let Some(Running { orders, .. }) = self.running.get(&key) else { return };
 
-    /// Gives every running job back: each engine stops at its next step boundary, the checkpoint of
-    /// that step goes to another peer, and then the attempt itself proposes Revoke. One that has
-    /// its pictures says so instead. The attempts end by themselves; wait for that.
-    fn hand_over_after(&self, grace: Duration) -> impl Future<Output = ()> + use<> {
-        let orders: Vec<Orders> = self.running.values().map(|it| it.orders.clone()).collect();
-        let grace = (!grace.is_zero()).then(|| self.parts.clock.sleep(grace));
-        async move {
-            if let Some(grace) = grace {
-                grace.await;
-            }
-            orders.iter().for_each(|orders| orders.hand_over.cancel());
+        let outcome = part.outcomes.get(&job);
+        let is_revoked = matches!(outcome, None | Some(Outcome::Unknown | Outcome::Unfinished));
+        if is_revoked {
+            orders.taken_back.cancel();
         }
+        orders.stop.cancel();
     }
 
     /// Ends this attempt and whichever others have ended by now.
@@ -454,79 +343,32 @@ impl Supervisor {
         while let Some(ended) = self.attempts.try_join_next_with_id() {
             self.end_attempt(ended_task(ended));
         }
-        self.tell_signs();
+        self.update_heartbeat();
     }
 
     fn end_attempt(&mut self, task: Id) {
-        let key =
-            self.running.iter().find(|(_, running)| running.task == task).map(|(key, _)| *key);
-        let key = key.expect("each attempt is in the table until it ends");
+        let found = self.running.iter().find(|(_, running)| running.task == task);
+        let (&key, _) = found.expect("each attempt is in the table until it ends");
+
         self.running.remove(&key);
         self.duties.finished(key);
     }
 
-    fn tell_signs(&mut self) {
+    fn update_heartbeat(&mut self) {
         let incarnation = self.registration.incarnation();
         let running: Vec<_> = self.running.keys().copied().collect();
         let signs = Signs { incarnation, running };
+
         self.signs.send_if_modified(|before| {
             let modified = *before != signs;
             *before = signs;
             modified
         });
     }
-
-    /// Gives everything back: no new lease, then no lease, then no attempt.
-    async fn drain(&mut self) {
-        let node = self.settings.node;
-        // Without leases nothing is lost when nobody hears the farewell, as where all leave at once.
-        let (grace, timeout) = match self.has_leases() {
-            false => (Duration::ZERO, FAREWELL_MAX.min(self.settings.drain)),
-            true => (self.grace, self.settings.drain),
-        };
-        if !grace.is_zero() {
-            let (jobs, grace_ms) = (self.running.len(), grace.as_millis());
-            tracing::info!(%node, jobs, grace_ms, "letting the running jobs finish");
-        }
-        let late = self.parts.clock.sleep(grace + timeout);
-        let late = join(self.hand_over_after(grace), late);
-        tokio::select! {
-            biased;
-            _ = late => tracing::warn!(%node, "not drained in time; the leader will notice"),
-            () = self.give_back() => tracing::info!(%node, "drained"),
-        }
-        self.registering.shutdown().await;
-        self.attempts.shutdown().await;
-    }
-
-    async fn give_back(&mut self) {
-        // One under way could put the slots back.
-        while self.registering.join_next().await.is_some() {}
-        let register = self.registration.farewell();
-        let (link, clock) = (self.parts.link.clone(), self.parts.clock.clone());
-        let farewell =
-            registration::register(link, clock, register, self.registration.protocol()).await;
-        if let Registered::At(_, index) = farewell {
-            // From here on no lease can be granted to this process; all that were are in the part.
-            self.parts.link.applied(index).await;
-        }
-        let part = self.parts.link.part(&[]);
-        let incarnation = self.registration.incarnation();
-        let own = part.leases.iter().filter(|lease| lease.incarnation == incarnation);
-        let own = own.map(|lease| (lease.job, lease.token));
-        let revokes = own.filter(|key| !self.running.contains_key(key)).map(|(job, token)| {
-            let reason = RevokeReason::Drained;
-            self.parts.link.propose(Command::Revoke(Revoke { job, token, reason }))
-        });
-        for revoked in join_all(revokes).await {
-            if let Err(error) = revoked {
-                tracing::warn!(node = %self.settings.node, %error, "a lease was not given back");
-            }
-        }
-        while self.attempts.join_next().await.is_some() {}
-    }
 }
 
+/// An attempt's panic costs only that attempt, or one job could end every worker in turn. The lease
+/// disappears from the heartbeats, so the leader revokes it.
 fn ended_task(ended: Result<(Id, ()), JoinError>) -> Id {
     match ended {
         Ok((task, ())) => task,

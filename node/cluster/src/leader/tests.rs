@@ -6,12 +6,16 @@ mod rollouts;
 mod timed;
 mod workers;
 
+use super::deciders::{DUE_PAUSE, WORKER_BYTES};
 use super::*;
 use crate::liveness::Beat;
 use atelier_engine::port::Vitals;
-use atelier_state::command::{Assign, Complete, RegisterNode, Submit};
+use atelier_ports::view::View;
+use atelier_state::Reply;
+use atelier_state::command::{Assign, Cancel, Complete, RegisterNode, Submit};
 use atelier_state::job::{ArtifactRef, Digest, JobId, Phase};
 use atelier_state::lease::FencingToken;
+use atelier_state::limits::ENTRY_COMMANDS_MAX;
 use atelier_state::roster::NodeId;
 use atelier_state::state::State;
 use proptest::prelude::*;

@@ -98,7 +98,7 @@ impl Member<'_> {
     }
 
     fn state(&self) -> State {
-        self.log.view().borrow().state.clone()
+        self.log.view_handle().state()
     }
 
     /// Returns the state if it has a registry and is recent enough to act on.

@@ -160,15 +160,10 @@ impl Carrier {
         let cluster = self.settings.cluster.clone();
         let mut request = tonic::Request::new(ProposeRequest { cluster, commands });
         request.set_timeout(within);
-        tokio::select! {
-            biased;
-            result = peer.propose(request) => match result {
-                Ok(reply) => replies(reply.into_inner(), expected),
-                Err(status) => refusal(&status),
-            },
-            () = self.parts.clock.sleep(within) => {
-                Outcome::Unknown("the leader did not answer in time".to_owned())
-            }
+        match self.parts.clock.timeout(within, peer.propose(request)).await {
+            Some(Ok(reply)) => replies(reply.into_inner(), expected),
+            Some(Err(status)) => refusal(&status),
+            None => Outcome::Unknown("the leader did not answer in time".to_owned()),
         }
     }
 

@@ -290,11 +290,7 @@ async fn await_defaults(parts: &AttemptParts, assignment: &Assignment) {
     let stored = async {
         while expects_defaults(&parts.link.part(&[]), model) && changes.next().await.is_some() {}
     };
-    tokio::select! {
-        biased;
-        () = stored => {}
-        () = parts.clock.sleep(DEFAULTS_WAIT_MAX) => {}
-    }
+    parts.clock.timeout(DEFAULTS_WAIT_MAX, stored).await;
 }
 
 /// Whether a model's defaults are missing, and it is a version or is about to become the first.
@@ -315,13 +311,10 @@ async fn inputs_of(
         Ok::<_, WorkError>((pictures(parts, assignment).await?, loras(parts, assignment).await?))
     };
     let turn = async {
-        let reason = tokio::select! {
-            biased;
-            is_free = parts.turn.wait() => match is_free {
-                true => return Ok(()),
-                false => "the job before this one has failed",
-            },
-            () = parts.clock.sleep(ADVANCE_WAIT_MAX) => "the job before this one has not ended",
+        let reason = match parts.clock.timeout(ADVANCE_WAIT_MAX, parts.turn.wait()).await {
+            Some(true) => return Ok(()),
+            Some(false) => "the job before this one has failed",
+            None => "the job before this one has not ended",
         };
         Err(EngineError::Unfit(reason.to_owned()).into())
     };
@@ -362,10 +355,9 @@ async fn away(parts: &AttemptParts) {
             // It has ended, and its answer says so.
             std::future::pending::<()>().await;
         }
-        tokio::select! {
-            biased;
-            _ = state.wait_for(|state| !is_loading(state)) => {}
-            () = parts.clock.sleep(AWAY_MAX) => return,
+        let loaded = state.wait_for(|state| !is_loading(state));
+        if parts.clock.timeout(AWAY_MAX, loaded).await.is_none() {
+            return;
         }
     }
 }

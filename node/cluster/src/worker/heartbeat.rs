@@ -150,7 +150,7 @@ async fn beat(
 /// `applied` is the leader's index, if a quorum follows it.
 fn confirm(parts: &SupervisorParts, asked: Duration, applied: Option<LogIndex>) -> Outcome {
     let Some(applied) = applied else { return Outcome::Heard };
-    let own = parts.log.view().borrow().applied;
+    let own = parts.log.view_handle().applied();
     parts.liveness.confirm(asked, applied, own);
     Outcome::Confirmed
 }

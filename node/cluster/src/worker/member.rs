@@ -6,7 +6,7 @@ use crate::proposer::{ProposeFailure, Proposer};
 use atelier_artifacts::checkpoints::Checkpoint;
 use atelier_artifacts::{Artifacts, KeepError, Kept};
 use atelier_engine::port::WorkError;
-use atelier_ports::view::View;
+use atelier_ports::view::ViewHandle;
 use atelier_ports::{Log, RaftStatus};
 use atelier_state::blame::Cause;
 use atelier_state::part::Part;
@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 /// Computes a member's part from its view.
 pub(crate) struct MemberLink {
     node: NodeId,
-    view: watch::Receiver<View>,
+    view: ViewHandle,
     status: watch::Receiver<RaftStatus>,
     proposer: Proposer,
     artifacts: Arc<Artifacts>,
@@ -65,13 +65,19 @@ impl MemberLink {
         proposer: Proposer,
         artifacts: Arc<Artifacts>,
     ) -> Arc<MemberLink> {
-        Arc::new(MemberLink { node, view: log.view(), status: log.status(), proposer, artifacts })
+        Arc::new(MemberLink {
+            node,
+            view: log.view_handle(),
+            status: log.status(),
+            proposer,
+            artifacts,
+        })
     }
 }
 
 impl Link for MemberLink {
     fn part(&self, asked: &[JobId]) -> Arc<Part> {
-        let view = self.view.borrow().clone();
+        let view = self.view.get();
         let mut part = view.state.part(self.node, asked.iter().copied());
         // The state does not count Raft's own entries.
         part.applied = view.applied;
@@ -80,11 +86,11 @@ impl Link for MemberLink {
 
     fn changes(&self) -> BoxStream<'static, ()> {
         let (node, view) = (self.node, self.view.clone());
-        let seen = Watched::of(&view.borrow().state, node);
+        let seen = Watched::of(&view.state(), node);
         Box::pin(stream::unfold((view, seen), move |(mut view, seen)| async move {
             loop {
                 view.changed().await.ok()?;
-                let now = Watched::of(&view.borrow_and_update().state, node);
+                let now = Watched::of(&view.get_and_mark_seen().state, node);
                 if now != seen {
                     return Some(((), (view, now)));
                 }
@@ -110,7 +116,7 @@ impl Link for MemberLink {
 
     fn applied(&self, index: LogIndex) -> BoxFuture<'_, ()> {
         let mut view = self.view.clone();
-        Box::pin(async move { drop(view.wait_for(|view| view.applied >= index).await) })
+        Box::pin(async move { _ = view.reached(index).await })
     }
 
     fn store_image(
@@ -132,8 +138,7 @@ impl LeaseLink for MemberLeases {
     }
 
     fn failure(&self, fail: Fail, error: &WorkError) -> Command {
-        let view = self.parts.log.view();
-        let state = &view.borrow().state;
+        let state = &self.parts.log.view_handle().state();
         match error.cause {
             Cause::Capacity => Command::too_large(fail, error.missing_bytes, state),
             cause => Command::end_attempt(fail, cause, state),
@@ -169,8 +174,7 @@ impl LeaseLink for MemberLeases {
     }
 
     fn queued(&self, limit: usize) -> Vec<Submit> {
-        let view = self.parts.log.view();
-        let state = &view.borrow().state;
+        let state = self.parts.log.view_handle().state();
         if !state.node(self.settings.node).is_some_and(|it| it.is_open() && it.serves.is_none()) {
             return Vec::new();
         }
