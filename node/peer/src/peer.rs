@@ -33,6 +33,8 @@ mod run;
 mod self_check;
 mod serve;
 mod shutdown;
+mod signals;
+mod start_error;
 mod storage;
 mod succession;
 mod upstream;
@@ -50,8 +52,10 @@ pub use overrides::Overrides;
 #[doc(hidden)]
 pub use restore::restore;
 pub use restore::{replace_keys, restore_all};
-pub use run::{Place, RunError, Signals, run};
+pub use run::{Place, RunError, run};
 pub use serve::Listeners;
+pub use signals::Signals;
+pub use start_error::StartError;
 pub use worker::{WorkerSetup, run_worker};
 pub use worker_directory::claim_directory;
 
@@ -60,7 +64,6 @@ use atelier_api::{JobNotifier, Leader as WayToLeader};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
 use atelier_artifacts::models::Models;
 use atelier_artifacts::{ArtifactParts, Artifacts};
-use atelier_backup::RestoreError;
 use atelier_cluster::cluster_time::ClusterTime;
 use atelier_cluster::leader::Leader;
 use atelier_cluster::liveness::LivenessTable;
@@ -75,15 +78,12 @@ use atelier_http::Probes;
 use atelier_metrics::metered::{MeteredEngine, MeteredShelf, MeteredStore};
 use atelier_metrics::metrics::Metrics;
 use atelier_net::channel_pool::Lines;
-use atelier_net::tls::TlsError;
-use atelier_ports::blob_store::ShelfError;
 use atelier_ports::members::Members;
 use atelier_ports::relay::Relays;
 use atelier_ports::tasks;
 use atelier_ports::{Clock, Log};
 use atelier_raft::{RaftNode, RaftOptions};
 use atelier_state::NodeId;
-use atelier_storage::OpenError;
 use observer::Readiness;
 use serve::{Servers, Services};
 use std::collections::BTreeMap;
@@ -99,60 +99,6 @@ use tonic::service::Routes;
 
 /// For one task to end after it was told to; then it is dropped where it stands.
 const TASK_END_MAX: Duration = Duration::from_secs(8);
-
-/// Why a peer did not start. What is on the disk is as it was.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The directory of log and state cannot be used; the text says which tree and what to do.
-    #[error(transparent)]
-    Store(#[from] OpenError),
-    /// A restoration into the data directory was interrupted.
-    #[error(transparent)]
-    Restore(#[from] RestoreError),
-    /// The directory of results cannot be used.
-    #[error(transparent)]
-    Shelf(#[from] ShelfError),
-    /// The system has no randomness to give.
-    #[error("cannot open /dev/urandom: {0}")]
-    Entropy(std::io::Error),
-    /// An address is taken, or not this machine's. Name another one in the configuration.
-    #[error("cannot listen at {address} ({key}): {error}; is another process there?")]
-    Listen {
-        /// The setting.
-        key: &'static str,
-        /// The address.
-        address: SocketAddr,
-        /// What the system said.
-        error: std::io::Error,
-    },
-    /// The files of TLS cannot be used. Correct the setting that the text names.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// The `[storage]` section cannot be used. Correct the setting that the text names.
-    #[error(transparent)]
-    Storage(#[from] atelier_blobs::ConfigError),
-    /// The upstream's client cannot be created.
-    #[error(transparent)]
-    Upstream(#[from] atelier_upstream::OpenError),
-    /// The node's part in Raft did not start.
-    #[error(transparent)]
-    Raft(#[from] atelier_raft::StartError),
-    /// This peer must not take part, or was not let in.
-    #[error(transparent)]
-    Origin(#[from] OriginError),
-    /// A running node refused the credential, so it is unknown whether its cluster is lost.
-    #[error(
-        "the node at {0} is running and refused this node's credential; set cluster_token to \
-         the token of its cluster, or stop that node"
-    )]
-    CredentialRefused(String),
-    /// What was compiled in cannot be read; this is a bug.
-    #[error("gRPC reflection: {0}")]
-    Reflection(String),
-    /// A thread died while it opened something.
-    #[error("starting: {0}")]
-    Thread(#[from] tokio::task::JoinError),
-}
 
 /// A running peer. Dropping it ends it abruptly, as a crash would; [`Peer::stop`] ends it well.
 pub struct Peer {
@@ -271,7 +217,7 @@ impl Peer {
         loops.push(servers.start_webhooks(overrides.webhooks));
         let (metrics, engine) = (shared.metrics.clone(), outside.engine.clone());
         loops.push(observer::start(readiness.clone(), engine, metrics, reporter, started));
-        loops.push(auditor::start(shared.log.view()));
+        loops.push(auditor::start(shared.log.view_handle()));
         loops.extend(forms_the_cluster(config).then(|| formation(raft.clone(), config)));
         Ok(Peer {
             raft,

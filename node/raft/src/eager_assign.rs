@@ -6,8 +6,8 @@
 //! and jobs that they may leave waiting, whose turn comes first.
 
 use super::types::Commands;
-use atelier_ports::view::View;
-use atelier_state::{Assign, Command, Fail, JobId, NodeId, Revoke, place_at_once};
+use atelier_ports::view::ViewHandle;
+use atelier_state::{Assign, Command, Fail, JobId, NodeId, Revoke, State, place_at_once};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -17,7 +17,7 @@ const ASSIGN_BYTES: usize = 64;
 
 /// What is known of workers and of entries under way.
 pub(super) struct AtOnce {
-    view: watch::Receiver<View>,
+    view: ViewHandle,
     trusted: watch::Receiver<BTreeSet<NodeId>>,
     under_way: BTreeMap<u64, Effect>,
     entries: u64,
@@ -44,10 +44,7 @@ pub(super) struct Room {
 }
 
 impl AtOnce {
-    pub(super) fn new(
-        view: watch::Receiver<View>,
-        trusted: watch::Receiver<BTreeSet<NodeId>>,
-    ) -> AtOnce {
+    pub(super) fn new(view: ViewHandle, trusted: watch::Receiver<BTreeSet<NodeId>>) -> AtOnce {
         AtOnce { view, trusted, under_way: BTreeMap::new(), entries: 0 }
     }
 
@@ -57,6 +54,7 @@ impl AtOnce {
         commands: impl Iterator<Item = &'a Commands>,
         room: Room,
     ) -> (u64, Option<Commands>) {
+        let state = &self.view.state();
         let mut effect = Effect::default();
         let mut queues = BTreeMap::<QueueName, Vec<JobId>>::new();
         for command in commands.flat_map(|commands| commands.iter()) {
@@ -69,10 +67,10 @@ impl AtOnce {
                 | Command::TooLarge(Fail { job, .. }, _)
                 | Command::Decline(job, _)
                 | Command::Revoke(Revoke { job, .. }) => {
-                    self.note_requeued(&mut effect, *job);
+                    effect.note_requeued(state, *job);
                 }
                 Command::Release(release) => {
-                    release.jobs.iter().for_each(|job| self.note_requeued(&mut effect, *job));
+                    release.jobs.iter().for_each(|job| effect.note_requeued(state, *job));
                 }
                 _ => {}
             }
@@ -80,7 +78,7 @@ impl AtOnce {
         let (mut assigns, most) = (Vec::new(), room.commands.min(room.bytes / ASSIGN_BYTES));
         for (queue, jobs) in queues {
             let fits = assigns.len() + jobs.len() <= most;
-            let placed = if fits { self.place(&effect, &queue, &jobs) } else { Vec::new() };
+            let placed = if fits { self.place(state, &effect, &queue, &jobs) } else { Vec::new() };
             if placed.is_empty() {
                 effect.leaves_waiting.insert(queue);
             }
@@ -105,14 +103,13 @@ impl AtOnce {
         self.under_way.clear();
     }
 
-    fn note_requeued(&self, effect: &mut Effect, job: JobId) {
-        match self.view.borrow().state.job(job) {
-            Some(job) => effect.leaves_waiting.extend([job.submit.queue.clone()]),
-            None => effect.requeues_unknown = true,
-        }
-    }
-
-    fn place(&self, effect: &Effect, queue: &QueueName, jobs: &[JobId]) -> Vec<Assign> {
+    fn place(
+        &self,
+        state: &State,
+        effect: &Effect,
+        queue: &QueueName,
+        jobs: &[JobId],
+    ) -> Vec<Assign> {
         let mut before = self.under_way.values().chain([effect]);
         let trusted = self.trusted.borrow();
         let blocks =
@@ -125,13 +122,23 @@ impl AtOnce {
         {
             *taken.entry(*node).or_default() += count;
         }
-        place_at_once(&self.view.borrow().state, queue.as_deref(), &trusted, &taken, jobs)
+        place_at_once(state, queue.as_deref(), &trusted, &taken, jobs)
+    }
+}
+
+impl Effect {
+    fn note_requeued(&mut self, state: &State, job: JobId) {
+        match state.job(job) {
+            Some(job) => self.leaves_waiting.extend([job.submit.queue.clone()]),
+            None => self.requeues_unknown = true,
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use atelier_ports::view::View;
     use atelier_state::{
         FencingToken, LogIndex, RegisterNode, Reply, Revoke, RevokeReason, State, Submit,
     };
@@ -149,7 +156,7 @@ mod tests {
         fn new() -> World {
             let (view, seen) = watch::channel(View::default());
             let (trusted, known) = watch::channel(BTreeSet::from([NodeId(1), NodeId(2)]));
-            let mut world = World { at_once: AtOnce::new(seen, known), view, trusted };
+            let mut world = World { at_once: AtOnce::new(seen.into(), known), view, trusted };
             world.apply(&[worker(1), worker(2)]);
             world
         }

@@ -14,7 +14,7 @@ use super::disk_identity;
 use super::network::refused;
 use super::options::RaftOptions;
 use super::types::{Raft, Vote};
-use atelier_ports::view::View;
+use atelier_ports::view::ViewHandle;
 use atelier_ports::{Dial, RaftStatus};
 use atelier_state::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -69,7 +69,7 @@ pub(super) struct Succession {
     pub(super) options: RaftOptions,
     pub(super) dial: Arc<dyn Dial>,
     pub(super) status: watch::Receiver<RaftStatus>,
-    pub(super) view: watch::Receiver<View>,
+    pub(super) view: ViewHandle,
     pub(super) doubts: Doubts,
 }
 
@@ -100,7 +100,8 @@ impl Succession {
 
     /// How many voters ask before this one; none where it has no vote. Those come last who would hand the lead over.
     fn turn(&self, leader: NodeId) -> Option<u32> {
-        let (status, view) = (self.status.borrow(), self.view.borrow());
+        let view = self.view.get();
+        let status = self.status.borrow();
         let order = |node: &NodeId| {
             let unfit = view.state.node(*node).is_some_and(|it| it.witness || it.draining);
             (unfit, !view.state.is_in_active_region(*node), *node)

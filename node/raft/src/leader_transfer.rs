@@ -1,7 +1,7 @@
 //! Leadership transfer, and snapshots on request.
 
 use super::node::RaftNode;
-use atelier_ports::RaftStatus;
+use atelier_ports::{Log, RaftStatus};
 use atelier_state::{LogIndex, NodeId};
 use openraft::Instant;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -109,7 +109,7 @@ impl RaftNode {
         if !status.is_leader {
             return Err(TransferError::NotLeader);
         }
-        let (silent, state) = (self.silent(), self.inner.view.borrow().state.clone());
+        let (silent, state) = (self.silent(), self.view_handle().state());
         let merit = |node| {
             (!silent.contains(&node), !avoided.contains(&node), state.is_in_active_region(node))
         };

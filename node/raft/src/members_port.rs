@@ -63,7 +63,7 @@ impl Members for RaftNode {
 
 /// A worker of 0.2.0 is a learner until the leader has removed it. It was marked in the state first.
 fn check_permanent(raft: &RaftNode, node: NodeId) -> Result<(), MembersError> {
-    if !raft.view().borrow().state.is_ephemeral(node) {
+    if !raft.view_handle().state().is_ephemeral(node) {
         return Ok(());
     }
     Err(MembersError::Refused(format!(

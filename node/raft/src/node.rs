@@ -49,7 +49,7 @@ pub(super) struct Inner {
     pub(super) heard: Heard,
     doubts: Doubts,
     read_index: ReadIndex,
-    pub(super) view: watch::Receiver<View>,
+    view: watch::Receiver<View>,
     marks: Marks,
     // Whom this node would give work to while it leads.
     trusted: watch::Sender<BTreeSet<NodeId>>,
@@ -128,14 +128,14 @@ impl RaftNode {
             options: options.clone(),
             dial: dial.clone(),
             status: status.clone(),
-            view: view.clone(),
+            view: view.clone().into(),
             doubts: doubts.clone(),
         };
         home.spawn(succession.watch());
         home.spawn(super::heartbeats::send(raft.clone(), options.heartbeat_ms));
         let read_index = ReadIndex::new(raft.clone(), asking);
         let trusted = watch::Sender::default();
-        let at_once = AtOnce::new(view.clone(), trusted.subscribe());
+        let at_once = AtOnce::new(view.clone().into(), trusted.subscribe());
         let inner = Inner {
             confluence: Confluence::start(&home, raft.clone(), at_once),
             raft,
@@ -228,7 +228,7 @@ impl Log for RaftNode {
     fn read_index(&self) -> BoxFuture<'_, Result<LogIndex, String>> {
         Box::pin(async move {
             if mutants::is(Mutant::StaleReadOfDeposedLeader) {
-                return Ok(self.inner.view.borrow().applied);
+                return Ok(self.view_handle().applied());
             }
             // The status would not do: it is as old as a heartbeat, and older where the process stood still.
             self.inner.read_index.get().await

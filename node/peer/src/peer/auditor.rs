@@ -3,28 +3,27 @@
 //! The trail in the state remembers the last ones; a log outlives them, and goes where logs go.
 
 use super::Task;
-use atelier_ports::view::View;
+use atelier_ports::view::ViewHandle;
 use atelier_state::{LogIndex, TrailRecord};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// What the lines are filed under.
 const TARGET: &str = "atelier::audit";
 
-pub(super) fn start(view: watch::Receiver<View>) -> Task {
+pub(super) fn start(view: ViewHandle) -> Task {
     Task::spawn("auditor", |stop| run(view, stop))
 }
 
-async fn run(mut view: watch::Receiver<View>, stop: CancellationToken) {
+async fn run(mut view: ViewHandle, stop: CancellationToken) {
     // What was agreed upon before this process was told by the one before it, or by other peers.
-    let mut told = view.borrow_and_update().applied;
+    let mut told = view.get_and_mark_seen().applied;
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
             changed = view.changed() => if changed.is_err() { return },
         }
-        let state = view.borrow_and_update().state.clone();
+        let state = view.get_and_mark_seen().state;
         for record in newer(state.trail(), told) {
             let (who, why) = (&*record.author.who, &*record.author.why);
             let (index, at_ms) = (record.index.0, record.author.at_ms);

@@ -41,7 +41,7 @@ impl Expiry {
         loop {
             self.clock.sleep(CHECK_INTERVAL).await;
             let status = self.raft.status().borrow().clone();
-            let due = old_workers(&status, &self.raft.view().borrow().state);
+            let due = old_workers(&status, &self.raft.view_handle().state());
             for node in due {
                 if let Err(error) = self.remove(node).await {
                     tracing::debug!(%node, error, "cannot remove an old ephemeral worker yet");

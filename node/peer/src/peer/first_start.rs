@@ -111,10 +111,8 @@ impl FirstStart {
             return;
         }
         drop(self.leader.log.status().wait_for(|status| status.is_led()).await);
-        tokio::select! {
-            () = self.until(|state| self.wanted.is_formed(state)) => {}
-            () = self.leader.clock.sleep(FORMING_MAX) => {}
-        }
+        let formed = self.until(|state| self.wanted.is_formed(state));
+        self.leader.clock.timeout(FORMING_MAX, formed).await;
         forming.send_replace(false);
     }
 
@@ -141,7 +139,7 @@ impl FirstStart {
     async fn warn_of_missing_primary(&self) {
         self.until(|state| self.wanted.is_known(state)).await;
         self.leader.clock.sleep(PRIMARY_MISSING).await;
-        let state = self.leader.log.view().borrow().state.clone();
+        let state = self.leader.log.view_handle().state();
         if let Some(regions) = regions_without(&state, &self.wanted.primary) {
             tracing::warn!(
                 primary_region = self.wanted.primary,
@@ -164,7 +162,7 @@ impl FirstStart {
     }
 
     async fn until(&self, is_reached: impl Fn(&State) -> bool) {
-        drop(self.leader.log.view().wait_for(|view| is_reached(&view.state)).await);
+        drop(self.leader.log.view_handle().until(|view| is_reached(&view.state)).await);
     }
 
     /// Proposes the command that the current state calls for, if any, until it is applied.
@@ -190,9 +188,9 @@ impl FirstStart {
 
     async fn current_state(&self) -> Option<State> {
         let index = self.leader.last_index(REQUEST_MAX).await.ok()?;
-        let mut view = self.leader.log.view();
-        let view = view.wait_for(|view| view.applied >= index).await.ok()?;
-        Some(view.state.clone())
+        let mut view = self.leader.log.view_handle();
+        view.reached(index).await.ok()?;
+        Some(view.state())
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::notify::{READY, STOPPING, notify};
 use super::{
-    Instruments, Listeners, Outside, Peer, StartError, TASK_END_MAX, WorkerSetup, run_worker,
+    Instruments, Listeners, Outside, Peer, Signals, StartError, TASK_END_MAX, WorkerSetup,
+    run_worker,
 };
 use crate::config::{Config, LogFormat};
 use atelier_engine::gpu::Cards;
@@ -10,24 +11,11 @@ use atelier_engine::port::Engine;
 use atelier_engine::process::child::ChildCommand;
 use atelier_engine::process::{ChildEngine, ChildSettings, Fleet, OwnCards};
 use futures_util::future::join_all;
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-
-/// The signals that end a peer. The first one asks it to leave, the second one ends it where it
-/// stands.
-///
-/// SIGHUP is one of them at a terminal, which was closed then. Elsewhere it comes from habits such as logrotate's, and the peer
-/// goes on.
-pub struct Signals {
-    hangup: Signal,
-    has_terminal: bool,
-    terminate: Signal,
-    interrupt: Signal,
-}
 
 /// One engine: where it draws, and what starts its process.
 pub struct Place {
@@ -53,40 +41,6 @@ pub enum RunError {
         "shutdown interrupted by a second signal; jobs are reassigned when their leases expire"
     )]
     Impatient,
-}
-
-impl Signals {
-    /// Takes the signals over; do it before anything that takes long, such as loading a model.
-    ///
-    /// # Errors
-    /// When the system refuses.
-    pub fn install() -> std::io::Result<Signals> {
-        Ok(Signals {
-            hangup: signal(SignalKind::hangup())?,
-            has_terminal: std::io::stderr().is_terminal(),
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
-        })
-    }
-
-    /// Waits for the next one and says which it was.
-    ///
-    /// # Cancel safety
-    /// Safe: a signal is not lost.
-    pub async fn next(&mut self) -> &'static str {
-        loop {
-            tokio::select! {
-                _ = self.terminate.recv() => return "SIGTERM",
-                _ = self.interrupt.recv() => return "SIGINT",
-                _ = self.hangup.recv() => {}
-            }
-            // Once: both the shell and the system tell of a closed terminal.
-            if std::mem::take(&mut self.has_terminal) {
-                return "SIGHUP";
-            }
-            tracing::info!("SIGHUP is ignored; use `atelier config set`, or restart the node");
-        }
-    }
 }
 
 /// Runs a peer until a signal asks it to leave.

@@ -77,7 +77,7 @@ impl Peer {
         if !status.is_leader || !status.quorum_acked {
             return;
         }
-        let mut avoided = self.raft.view().borrow().unfit_to_lead();
+        let mut avoided = self.raft.view_handle().get().unfit_to_lead();
         let (now, liveness) = (self.clock.now(), self.liveness.get());
         avoided.extend(status.voters.iter().filter(|node| !liveness.is_alive(now, **node)));
         // Where all leave at once the heir leaves too, and nobody takes over.
@@ -103,6 +103,6 @@ async fn stay(clock: &dyn Clock, deadline: Duration, is_needed: impl Fn() -> boo
 
 fn others_draw(raft: &RaftNode) -> bool {
     let own = raft.status().borrow().node;
-    let state = raft.view().borrow().state.clone();
+    let state = raft.view_handle().state();
     state.nodes().any(|(id, node)| id != own && node.is_open() && node.slots > 0)
 }

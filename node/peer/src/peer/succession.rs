@@ -33,7 +33,7 @@ impl Succession {
     pub(super) fn note(&self, from: NodeId, without: Duration) {
         let seconds = format!("{:.1}", without.as_secs_f64());
         tracing::info!(node = %self.node, from = %from, seconds, "took over leadership");
-        let state = self.log.view().borrow().state.clone();
+        let state = self.log.view_handle().state();
         if without < SILENT_MIN || state.features() < features::AUDITED_ACTIONS || flaps(&state) {
             return;
         }

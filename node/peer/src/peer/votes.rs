@@ -64,7 +64,7 @@ impl Votes {
 
     fn observe(&self) -> Observation {
         let (now, status) = (self.clock.now(), self.raft.status().borrow().clone());
-        let state = self.raft.view().borrow().state.clone();
+        let state = self.raft.view_handle().state();
         let alive = self.liveness.get().alive(now, &state);
         let (silent, unfinished) = (self.raft.silent(), self.raft.unfinished_vote_move());
         Observation { now, status, state, silent, alive, unfinished }

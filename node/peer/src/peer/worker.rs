@@ -6,8 +6,8 @@ mod probes;
 
 use super::bootstrap::check_model;
 use super::notify::{READY, STOPPING, notify};
-use super::run::{self, Place, RunError, Signals};
-use super::{Instruments, OriginError, StartError, certificates, models, upstream};
+use super::run::{self, Place, RunError};
+use super::{Instruments, OriginError, Signals, StartError, certificates, models, upstream};
 use crate::config::Config;
 use access::Access;
 use atelier_engine::port::Engine;

@@ -24,7 +24,7 @@ impl FirstStart {
             self.leader.clock.sleep(RETRY).await;
         }
         self.until(|state| state.auth().is_configured || self.wanted.admin_key.is_none()).await;
-        if !self.leader.log.view().borrow().state.auth().is_closed() {
+        if !self.leader.log.view_handle().state().auth().is_closed() {
             tracing::warn!(
                 "the API is unauthenticated and this node listens beyond loopback: anyone who \
                  can connect can read all jobs and administer the cluster; run `atelier key \
