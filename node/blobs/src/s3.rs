@@ -163,12 +163,21 @@ impl Drop for S3Blobs {
 
 impl BlobStore for S3Blobs {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
+        self.put_as(name, bytes, None)
+    }
+
+    fn put_as<'a>(
+        &'a self,
+        name: &'a str,
+        bytes: Bytes,
+        media_type: Option<&'static str>,
+    ) -> BoxFuture<'a, Result<(), BlobError>> {
         let put = move || {
             let bytes = bytes.clone();
             self.call(name, check_name, move |_, path, timeout| {
                 let (signed, bytes) = (self.signed.clone(), bytes.clone());
                 let limit = timeout + transfer_time(bytes.len() as u64);
-                async move { within(limit, signed.put(path.as_ref(), bytes)).await? }
+                async move { within(limit, signed.put(path.as_ref(), bytes, media_type)).await? }
             })
         };
         Box::pin(async move {

@@ -306,19 +306,18 @@ async fn error_responses_are_classified_without_repeating_the_request() {
 }
 
 #[tokio::test]
-async fn a_kept_file_has_the_content_type_of_its_extension() {
+async fn an_object_has_a_content_type_only_if_its_writer_gives_one() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let store = scripted_store(directory.path(), |request| {
-        let is_right = match request.starts_with("PUT /bucket/results/0.mp4 ") {
+        let is_right = match request.starts_with("PUT /bucket/typed ") {
             true => request.contains("content-type: video/mp4"),
             false => !request.contains("content-type:"),
         };
         (if is_right { 200 } else { 400 }, String::new())
     });
     let store = store.await;
-    for name in ["results/0.mp4", "results/input-0.html", "index/a.0.mp4"] {
-        assert_eq!(store.put(name, "abc".into()).await, Ok(()), "{name}");
-    }
+    assert_eq!(store.put_as("typed", "abc".into(), Some("video/mp4")).await, Ok(()));
+    assert_eq!(store.put("untyped.mp4", "abc".into()).await, Ok(()));
 }
 
 #[tokio::test]

@@ -18,6 +18,16 @@ pub trait BlobStore: Send + Sync + 'static {
     /// Stores an object durably, completely or not at all, and replaces an earlier one.
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>>;
 
+    /// As [`BlobStore::put`]. A store that serves objects over HTTP also records the media type.
+    fn put_as<'a>(
+        &'a self,
+        name: &'a str,
+        bytes: Bytes,
+        _media_type: Option<&'static str>,
+    ) -> BoxFuture<'a, Result<(), BlobError>> {
+        self.put(name, bytes)
+    }
+
     /// Reads an object; `None` if it does not exist.
     fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>>;
 

@@ -97,6 +97,16 @@ impl World {
 }
 
 #[tokio::test(start_paused = true)]
+async fn kept_files_have_media_types_and_the_index_has_none() {
+    let world = world();
+    world.keep(1, "results", "image").await;
+
+    let name = |file| format!("{RESULTS}/results/{}-5/{file}", JobId(1));
+    let expected = [(name("0.png"), "image/png"), (name("job.json"), "application/json")];
+    assert_eq!(*world.bucket.media_types.lock().expect("unpoisoned"), expected);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_kept_job_becomes_plain_files_and_is_read_back_verified() {
     let (world, job) = (world(), JobId(1));
     let (result, input) = (world.store("result").await, world.store("input").await);

@@ -10,7 +10,7 @@ use crate::tests::{World, world};
 use crate::{Backup, Preference, RestoreError, Selected};
 use atelier_ports::blob_store::Shelf;
 use atelier_ports::blobs::{BlobFault, Listed, MemoryBlobs};
-use atelier_ports::testing::{ScriptedClock, StillClock};
+use atelier_ports::testing::{StillClock, TokioClock};
 use atelier_ports::{Clock, Log, RaftStatus};
 use bytes::Bytes;
 use std::sync::Mutex;
@@ -23,6 +23,7 @@ pub(crate) struct Bucket {
     objects: MemoryBlobs,
     pub(crate) writes_left: AtomicI64,
     puts: Mutex<Vec<String>>,
+    pub(crate) media_types: Mutex<Vec<(String, &'static str)>>,
     objects_listed: AtomicI64,
     image_reads_left: AtomicI64,
     /// So many puts lose their first byte.
@@ -31,9 +32,17 @@ pub(crate) struct Bucket {
 
 impl Bucket {
     pub(crate) fn new() -> Bucket {
-        let (objects, puts, objects_listed, lossy_puts) = Default::default();
+        let (objects, puts, media_types, objects_listed, lossy_puts) = Default::default();
         let [writes_left, image_reads_left] = [i64::MAX; 2].map(AtomicI64::new);
-        Bucket { objects, writes_left, puts, objects_listed, image_reads_left, lossy_puts }
+        Bucket {
+            objects,
+            writes_left,
+            puts,
+            media_types,
+            objects_listed,
+            image_reads_left,
+            lossy_puts,
+        }
     }
 
     fn admit(&self, name: &str) -> Result<(), BlobError> {
@@ -52,6 +61,17 @@ impl BlobStore for Bucket {
             let lost = usize::from(self.lossy_puts.fetch_sub(1, SeqCst) > 0);
             self.objects.put(name, bytes.slice(lost..)).await
         })
+    }
+
+    fn put_as<'a>(
+        &'a self,
+        name: &'a str,
+        bytes: Bytes,
+        media_type: Option<&'static str>,
+    ) -> BoxFuture<'a, Result<(), BlobError>> {
+        let typed = media_type.map(|media_type| (name.to_owned(), media_type));
+        self.media_types.lock().expect("unpoisoned").extend(typed);
+        self.put(name, bytes)
     }
 
     fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
@@ -93,17 +113,34 @@ impl BlobStore for Bucket {
 /// The prefix contains `backups`, which must not confuse a restore.
 const ROOT: &str = "s3://bucket/backups/prod";
 
+/// Tokio's clock, with a wall clock that only the test moves.
+struct SteppedClock(TokioClock, AtomicI64);
+
+impl Clock for SteppedClock {
+    fn now(&self) -> Duration {
+        self.0.now()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        StillClock.wall_ms().saturating_add_signed(self.1.load(SeqCst))
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        self.0.sleep(duration)
+    }
+}
+
 struct Site {
     world: World,
     bucket: Arc<Bucket>,
-    clock: Arc<ScriptedClock>,
+    clock: Arc<SteppedClock>,
     settings: BackupSettings,
 }
 
 impl Site {
     fn new() -> Site {
         let bucket = Arc::new(Bucket::new());
-        let clock = ScriptedClock::stopped(StillClock.wall_ms());
+        let clock = Arc::new(SteppedClock(TokioClock(tokio::time::Instant::now()), 0.into()));
         Site { world: world(), bucket, clock, settings: BackupSettings::default() }
     }
 
@@ -169,8 +206,7 @@ async fn fifteen_days_give_three_full_and_twelve_incremental_across_restarts_and
     site.world.draw(1, "one").await;
     for day in 0..15 {
         // A late backup must not delay the next one.
-        site.clock
-            .set_wall_ms(StillClock.wall_ms() + (day * DAY_MS + day % 2 * DAY_MS * 9 / 10) as u64);
+        site.clock.1.store(day * DAY_MS + day % 2 * DAY_MS * 9 / 10, SeqCst);
         let nodes = [1, 2].map(|id| site.node("test", id, id as i64 == day % 2 + 1));
         run(&[&nodes[0], &nodes[1]], 900).await;
         for node in nodes {
@@ -189,7 +225,7 @@ async fn a_running_node_follows_steps_of_the_wall_clock_in_both_directions() {
     site.back_up(false).await.expect("made");
     let running = tokio::spawn(site.node("test", 1, true).run(CancellationToken::new()));
     for day in [0, 1, 1, 400, 2] {
-        site.clock.set_wall_ms(StillClock.wall_ms() + (day * DAY_MS) as u64);
+        site.clock.1.store(day * DAY_MS, SeqCst);
         tokio::time::sleep(Duration::from_secs(3)).await;
     }
     running.abort();

@@ -7,7 +7,6 @@ use super::within;
 use crate::names::{Failure, check_name};
 use crate::s3_errors::{element, failure, failure_of_connection, failure_of_response};
 use atelier_ports::blobs::BlobFault;
-use atelier_workflow::media;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -61,18 +60,23 @@ pub(super) struct Folder {
 
 impl Signed {
     /// Stores an object, and returns whether the bucket gave it a version.
-    pub(super) async fn put(&self, key: &str, bytes: Bytes) -> Result<bool, Failure> {
+    pub(super) async fn put(
+        &self,
+        key: &str,
+        bytes: Bytes,
+        media_type: Option<&'static str>,
+    ) -> Result<bool, Failure> {
         let md5 = STANDARD.encode(Md5::digest(&bytes));
         let (length, mut request) = (bytes.len(), HttpRequest::new(bytes.into()));
         *request.method_mut() = Method::PUT;
+
         let headers = request.headers_mut();
         headers.insert(CONTENT_LENGTH, length.into());
         headers.insert("content-md5", HeaderValue::try_from(md5).expect("base64 is a valid value"));
-        // For those who read kept results straight from the bucket. The index has no such files.
-        let extension = media::extension_of_name(key).filter(|_| key.contains("results/"));
-        if let Some(media_type) = extension.and_then(|it| media::of_extension(&it)) {
+        if let Some(media_type) = media_type {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
         }
+
         let response = self.send(request, &encode(key, "/")).await?;
         Ok(response.headers().get("x-amz-version-id").is_some_and(|version| version != "null"))
     }
