@@ -14,6 +14,7 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use atelier_artifacts::models::bucket::{download_version, find_version};
 use atelier_blobs::{self as blobs, S3File, S3Folder, StorageSettings};
+use atelier_files::atomic::{self, Durability};
 use atelier_peer::config::{Config, Faults, Sources};
 use futures_util::{StreamExt, stream};
 use indicatif::DecimalBytes;
@@ -193,5 +194,5 @@ async fn fetch(
         done += range.len() as u64;
         progress(done, file.bytes);
     }
-    partial.sync_all().and_then(|()| fs::rename(&path, target)).with_context(unwritable)
+    atomic::rename(&partial, &path, target, Durability::Contents).with_context(unwritable)
 }

@@ -7,14 +7,15 @@
 //! Owns the picture and the records of its digest. It costs one step at 32×32 pixels, twice: each some 25 ms with the
 //! bundled model, less than a second with the full one on a card, where it compiles kernels that the first job needs.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use atelier_diffusion::{AnyPipeline, Request};
 use atelier_engine::model_files::FileStamp;
+use atelier_files::atomic::{self, Durability};
 
 const SIDE: u32 = 32;
 /// Records that are kept, one for each model and class; with more the oldest are removed.
@@ -132,13 +133,15 @@ impl Drawn {
     /// Writes the record, whole or not at all.
     fn record(&self, records: &Path) -> io::Result<()> {
         fs::create_dir_all(records)?;
-        let file = self.file(records);
         // Engines that start side by side write the same.
-        let new = file.with_extension(std::process::id().to_string());
-        let mut writer = File::create(&new)?;
-        writeln!(writer, "{}\n{}\n{}", self.digest, self.program, self.by)?;
-        writer.sync_all()?;
-        fs::rename(&new, file)?;
+        let text = format!("{}\n{}\n{}\n", self.digest, self.program, self.by);
+        atomic::write(
+            &self.file(records),
+            text.as_bytes(),
+            atomic::ORDINARY,
+            Durability::Contents,
+        )?;
+
         let entries = fs::read_dir(records)?.flatten();
         let mut kept: Vec<_> =
             entries.filter_map(|e| Some((e.metadata().ok()?.modified().ok()?, e.path()))).collect();
@@ -202,7 +205,7 @@ mod tests {
             drawn.file(folder.path())
         };
         let oldest = record(0);
-        let file = File::options().write(true).open(&oldest).expect("a record");
+        let file = fs::File::options().write(true).open(&oldest).expect("a record");
         file.set_modified(std::time::UNIX_EPOCH).expect("a time");
         (1..=RECORDS_MAX).for_each(|number| drop(record(number)));
         assert_eq!(fs::read_dir(folder.path()).expect("records").count(), RECORDS_MAX);

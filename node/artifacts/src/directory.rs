@@ -5,24 +5,22 @@
 //! again; a file whose bytes have another digest is renamed to `….corrupt`, kept for whoever looks
 //! into it, and never served. Blocking calls run on tokio's threads for them.
 
+use atelier_files::atomic::{self, Durability, UNFINISHED};
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::tasks;
 use atelier_state::job::Digest;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Write};
+use std::fs::{self, OpenOptions};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 /// A directory of artifacts. It belongs to one process.
 #[derive(Clone, Debug)]
 pub struct DirectoryShelf {
     directory: Arc<Path>,
-    // Two writers of the same digest must not share a temporary file.
-    writes: Arc<AtomicU64>,
 }
 
 impl DirectoryShelf {
@@ -33,7 +31,7 @@ impl DirectoryShelf {
     pub fn open(directory: impl Into<PathBuf>) -> Result<DirectoryShelf, ShelfError> {
         let directory = directory.into();
         fs::create_dir_all(&directory).map_err(|error| medium("make", &directory, &error))?;
-        let shelf = DirectoryShelf { directory: directory.into(), writes: Arc::default() };
+        let shelf = DirectoryShelf { directory: directory.into() };
         for entry in shelf.entries()? {
             if entry.extension().is_some_and(|extension| extension == UNFINISHED) {
                 fs::remove_file(&entry).map_err(|error| medium("drop", &entry, &error))?;
@@ -60,16 +58,9 @@ impl DirectoryShelf {
         if self.read(digest).is_ok_and(|found| found.is_some()) {
             return touch(&path).map_err(|error| medium("touch", &path, &error));
         }
-        let number = self.writes.fetch_add(1, Ordering::Relaxed);
-        let unfinished = self.directory.join(format!("{digest}-{number}.{UNFINISHED}"));
-        let written = write_flushed(&unfinished, bytes)
-            .and_then(|()| fs::rename(&unfinished, &path))
-            .and_then(|()| File::open(&self.directory)?.sync_all());
-        written.map_err(|error| {
-            // Best effort: the next open drops it as well.
-            let _ = fs::remove_file(&unfinished);
-            medium("write", &path, &error)
-        })
+
+        atomic::write(&path, bytes, atomic::ORDINARY, Durability::Full)
+            .map_err(|error| medium("write", &path, &error))
     }
 
     fn read(&self, digest: Digest) -> Result<Option<Bytes>, ShelfError> {
@@ -130,7 +121,6 @@ impl DirectoryShelf {
     }
 }
 
-const UNFINISHED: &str = "unfinished";
 const CORRUPT: &str = "corrupt";
 
 impl Shelf for DirectoryShelf {
@@ -178,12 +168,6 @@ impl Shelf for DirectoryShelf {
             Some((bytes(disk.f_bavail), bytes(disk.f_blocks)))
         })
     }
-}
-
-fn write_flushed(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).open(path)?;
-    file.write_all(bytes)?;
-    file.sync_all()
 }
 
 fn touch(path: &Path) -> io::Result<()> {

@@ -3,13 +3,14 @@
 //! The first cluster to use a node's folder records its id there, and every later one with that
 //! name gets a subfolder. Each image is stored once, however many backups name it.
 
-use super::file::{Head, UNFINISHED};
+use super::file::Head;
 use super::owner::{
     Chosen, Found, Owner, Preference, choose, format_id, id_of_folder, is_complete, parse_id,
 };
 use super::{RestoreError, blocking};
 use atelier_artifacts::DirectoryShelf;
 use atelier_blobs::DirectoryBlobs;
+use atelier_files::atomic::UNFINISHED;
 use atelier_ports::backups::{Standing, StoredBackup};
 use atelier_ports::blob_store::Shelf;
 use atelier_ports::lineage::{base_of, generation_of};

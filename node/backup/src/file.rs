@@ -4,6 +4,7 @@
 //!   [bytes of the head u32, big-endian][head, framed][snapshot, framed]
 //! ```
 
+use atelier_files::atomic::{self, Durability};
 use atelier_proto::peer::v1 as pb;
 use atelier_raft::{decode_state, encode_state};
 use atelier_state::{Digest, NodeId, State};
@@ -12,14 +13,12 @@ use bytes::Bytes;
 use prost::Message;
 use rustix::fs::{Advice, fadvise};
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::path::Path;
 
 /// The name under which the head is summed.
 const HEAD: &[u8] = b"backup";
-/// How the name of a file ends that was not written to its end.
-pub(super) const UNFINISHED: &str = "unfinished";
 
 /// What a backup says of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,24 +38,25 @@ pub struct Head {
 /// # Errors
 /// When the system fails, or gives back other bytes than it was given.
 pub(super) fn write(path: &Path, head: &Head, state: &State) -> io::Result<u64> {
-    let unfinished = path.with_extension(UNFINISHED);
-    let file = File::create(&unfinished)?;
-    let (mut writer, mut written) = (BufWriter::new(&file), blake3::Hasher::new());
+    let staged = atomic::stage(atomic::directory_of(path), &[], atomic::ORDINARY)?;
+    let file = staged.as_file();
+    let mut writer = BufWriter::new(file);
+    let mut written = blake3::Hasher::new();
     encode(head, state, |bytes| {
         written.update(bytes);
         writer.write_all(bytes)
     })?;
-    writer.flush()?;
-    file.sync_all()?;
+    writer.into_inner()?.sync_all()?;
+
     // Else the system would read from its memory. A file system that takes no advice is no failure.
-    let _ = fadvise(&file, 0, None, Advice::DontNeed);
+    let _ = fadvise(file, 0, None, Advice::DontNeed);
     let mut found = blake3::Hasher::new();
-    found.update_reader(File::open(&unfinished)?)?;
+    found.update_reader(File::open(&staged)?)?;
     if found.finalize() != written.finalize() {
         return Err(invalid("the backup failed verification after writing; check the disk"));
     }
-    fs::rename(&unfinished, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()?;
+
+    atomic::commit(staged, path, Durability::Full)?;
     Ok(found.count())
 }
 

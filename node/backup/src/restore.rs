@@ -434,7 +434,7 @@ fn mark(data: &Path, is_whole: bool) -> Result<(), RestoreError> {
         } else {
             File::create(mark)?.sync_all()?
         }
-        File::open(data)?.sync_all()
+        atelier_files::atomic::sync_directory(data)
     };
     marked().map_err(|error| RestoreError::Directory { path: data.to_owned(), error })
 }

@@ -1,7 +1,7 @@
 //! Finds the access keys. Instance credentials are never a fallback.
 
 use crate::settings::{ConfigError, CredentialSource, StorageSettings};
-use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
+use atelier_files::text;
 use futures_util::future::BoxFuture;
 use ini::Ini;
 use object_store::CredentialProvider;
@@ -97,14 +97,7 @@ impl CredentialProvider for Keys {
 
 /// Reads one profile. An error never quotes the file.
 fn read_file(path: &Path, profile: &str) -> Result<AwsCredential, String> {
-    let bytes = std::fs::read(path).map_err(|error| format!("cannot read it: {error}"))?;
-    // The file starts with an ASCII character. A byte order mark overrides the choice.
-    let encoding = match bytes[..] {
-        [0, _, ..] => UTF_16BE,
-        [_, 0, ..] => UTF_16LE,
-        _ => UTF_8,
-    };
-    let text = encoding.decode(&bytes).0.replace("\r\n", "\n").replace('\r', "\n");
+    let text = text::read(path).map_err(|error| format!("cannot read it: {error}"))?;
     let lines: Vec<&str> = text.lines().map(str::trim).collect();
     let expected = || {
         format!(

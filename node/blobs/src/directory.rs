@@ -2,14 +2,14 @@
 
 use crate::names::{Failure, PARTIAL, check_directory, check_name, join};
 use crate::{TIMEOUT, transfer_time};
+use atelier_files::atomic;
 use atelier_ports::blobs::{BLOB_PIECE_BYTES, BlobError, BlobFault, BlobStore, Listed};
 use atelier_ports::mount::Mount;
 use atelier_ports::tasks;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -114,10 +114,11 @@ fn put(root: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let partial = root.join(PARTIAL);
     create_folder(&partial)?;
     remove_abandoned(&partial)?;
-    let permissions = Permissions::from_mode(0o660);
-    let mut file = tempfile::Builder::new().permissions(permissions).tempfile_in(&partial)?;
-    file.write_all(bytes)?;
+
+    let mut file = atomic::stage(&partial, bytes, 0o660)?;
+    // Before the folders are created, so that a delete has little time to remove them again.
     file.as_file().sync_all()?;
+
     let folders = folders_of(root, name);
     let mut attempts = 1;
     while let Err(error) = folders
@@ -132,6 +133,7 @@ fn put(root: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
         attempts += 1;
     }
     file.disable_cleanup(true);
+
     // All of them: another writer may have created a folder and not yet synced its parent.
     sync_folders(root, &folders)
 }
@@ -231,7 +233,7 @@ fn create_folder(path: &Path) -> io::Result<()> {
 
 fn sync_folders(root: &Path, folders: &[PathBuf]) -> io::Result<()> {
     for folder in folders.iter().map(PathBuf::as_path).chain([root]) {
-        if_present(File::open(folder).and_then(|folder| folder.sync_all()))?;
+        if_present(atomic::sync_directory(folder))?;
     }
     Ok(())
 }

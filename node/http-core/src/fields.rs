@@ -270,14 +270,7 @@ impl Fields {
 
 /// Removes a byte order mark. Windows PowerShell writes one, and by default UTF-16.
 pub fn utf8(body: &[u8]) -> std::borrow::Cow<'_, [u8]> {
-    let (unit, rest): (fn([u8; 2]) -> u16, _) = match body {
-        [0xFF, 0xFE, rest @ ..] => (u16::from_le_bytes, rest),
-        [0xFE, 0xFF, rest @ ..] => (u16::from_be_bytes, rest),
-        _ => return body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body).into(),
-    };
-    let units = rest.as_chunks().0.iter().map(|pair| unit(*pair));
-    let text: Result<String, _> = char::decode_utf16(units).collect();
-    text.map_or(body.into(), |text| text.into_bytes().into())
+    atelier_files::text::to_utf8(body).unwrap_or(body.into())
 }
 
 pub(crate) fn is_empty(value: &Value) -> bool {

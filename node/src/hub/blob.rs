@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use atelier_files::atomic::{self, Durability};
 use reqwest::StatusCode;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
@@ -54,7 +55,7 @@ impl Download<'_> {
             self.fill(&mut partial, progress)?;
             digest = partial.hash.finish().as_ref().iter().map(|b| format!("{b:02x}")).collect();
             if digest == self.file.digest() {
-                let stored = partial.file.sync_all().and_then(|()| fs::rename(&path, &blob));
+                let stored = atomic::rename(&partial.file, &path, &blob, Durability::Contents);
                 return stored.map_err(HubError::cache(&blob));
             }
             fs::remove_file(&path).map_err(HubError::cache(&path))?;

@@ -3,9 +3,9 @@
 use crate::error::{WorkflowError, excerpt, malformed, within};
 use crate::graph::Graph;
 use crate::json::{Object, check_size, replace_non_finite};
+use atelier_files::text::to_utf8;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::borrow::Cow;
 
 /// Bytes of a request.
 pub const REQUEST_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -49,7 +49,8 @@ impl Request {
     /// It is neither, or exceeds a limit.
     pub fn parse(bytes: &[u8]) -> Result<Request, WorkflowError> {
         within(bytes.len(), REQUEST_BYTES_MAX, "bytes")?;
-        let text = as_utf8(bytes)?;
+        let text = to_utf8(bytes)
+            .ok_or_else(|| WorkflowError::Malformed("its UTF-16 is damaged".to_owned()))?;
         check_size(&text, VALUES_MAX)?;
         let text = replace_non_finite(&text, |key| key == b"is_changed");
         let mut body: Object = serde_json::from_slice(&text).map_err(malformed("JSON"))?;
@@ -106,18 +107,4 @@ fn is_node(object: &Object) -> bool {
 fn take<T: DeserializeOwned>(body: &mut Object, key: &str) -> Result<Option<T>, WorkflowError> {
     let Some(value) = body.remove(key) else { return Ok(None) };
     serde_json::from_str(value.get()).map_err(malformed(key))
-}
-
-/// Windows editors and PowerShell write byte order marks, and UTF-16.
-fn as_utf8(bytes: &[u8]) -> Result<Cow<'_, [u8]>, WorkflowError> {
-    let (rest, unit): (_, fn([u8; 2]) -> u16) = match bytes {
-        [0xef, 0xbb, 0xbf, rest @ ..] => return Ok(Cow::Borrowed(rest)),
-        [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),
-        _ => return Ok(Cow::Borrowed(bytes)),
-    };
-    let units = rest.as_chunks().0.iter().copied().map(unit);
-    let text: Result<String, _> = char::decode_utf16(units).collect();
-    let text = text.map_err(|_| WorkflowError::Malformed("its UTF-16 is damaged".to_owned()))?;
-    Ok(Cow::Owned(text.into_bytes()))
 }

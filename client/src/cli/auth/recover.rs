@@ -8,7 +8,6 @@ use super::args::RecoverArgs;
 use super::keys::{check_name, not_created, print_new};
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::connection::tls::TlsFiles;
-use crate::cli::contexts::text::decode;
 use crate::cli::failure::{Exit, Failure};
 
 /// Overrides the configuration file, as it does for a node.
@@ -58,7 +57,7 @@ fn read_config(path: &Path) -> Result<toml::Table, Failure> {
         Failure::new(Exit::Usage, format!("cannot read {}: {why}", path.display()))
             .hint("--config takes the TOML file of a node; run this as a user who may read it")
     };
-    let text = decode(&std::fs::read(path).map_err(|error| unreadable(error.to_string()))?);
+    let text = atelier_files::text::read(path).map_err(|error| unreadable(error.to_string()))?;
     // The whole error would quote the line, which may be the token's.
     text.parse::<toml::Table>().map_err(|error| unreadable(error.message().into()))
 }

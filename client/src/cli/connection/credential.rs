@@ -1,8 +1,6 @@
 //! Finds the API key: in a file, in the environment or in the context, in that order.
 
 use std::fmt;
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -10,7 +8,6 @@ use atelier_client::ApiKey;
 use atelier_proto::credentials::KEY_PREFIX;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::contexts::text::decode;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::format::HEADING;
 
@@ -65,9 +62,7 @@ impl Credential {
 }
 
 fn read_file(path: &Path) -> Result<String, Failure> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-    read.map(|_| decode(&bytes)).map_err(|error| {
+    atelier_files::text::read_at_most(path, FILE_BYTES_MAX).map_err(|error| {
         let path = redact(&path.display().to_string());
         Failure::new(Exit::Usage, format!("cannot read {path}: {error}")).hint(format!(
             "--api-key-file takes the path of a file; to give the key itself, set {VARIABLE}"

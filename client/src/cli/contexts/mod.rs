@@ -1,11 +1,12 @@
 //! `atelier context`: named connection settings in `~/.config/atelier/contexts.toml`.
 
 pub(crate) mod args;
-pub(crate) mod text;
+mod text;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use atelier_files::atomic::{self, Durability};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::address::address;
@@ -225,8 +226,8 @@ fn file() -> Option<PathBuf> {
 }
 
 fn load(path: &Path) -> Result<Contexts, Failure> {
-    let text = match std::fs::read(path) {
-        Ok(bytes) => text::decode(&bytes),
+    let text = match atelier_files::text::read(path) {
+        Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
         Err(error) => {
             let what = format!("cannot read {}: {error}", path.display());
@@ -240,18 +241,13 @@ fn load(path: &Path) -> Result<Contexts, Failure> {
     })
 }
 
-/// Writes beside and renames, so that the file is whole at every moment. Like every temporary
-/// file it has mode 0600, which protects the API keys.
+/// Replaces the file atomically. It holds API keys, so only its owner can read it.
 fn save(path: &Path, contexts: &Contexts) -> Result<(), Failure> {
-    let directory = path.parent().unwrap_or(Path::new("."));
-    std::fs::create_dir_all(directory)?;
+    std::fs::create_dir_all(atomic::directory_of(path))?;
     let text = toml::to_string(contexts).map_err(|error| {
         Failure::new(Exit::Failed, format!("cannot write the contexts: {error}"))
     })?;
-    let beside = tempfile::NamedTempFile::new_in(directory)?;
-    std::fs::write(beside.path(), text)?;
-    beside.persist(path).map_err(|error| Failure::from(error.error))?;
-    Ok(())
+    Ok(atomic::write(path, text.as_bytes(), atomic::SECRET, Durability::Contents)?)
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use atelier_files::atomic::{self, Durability};
 
 use super::args::DemoArgs;
 use crate::cli::failure::{Exit, Failure};
-use crate::cli::output::files;
 
 /// Pairs each path in the model directory with that file's contents.
 macro_rules! embed {
@@ -55,8 +55,9 @@ fn extract(parent: &Path) -> anyhow::Result<PathBuf> {
             continue;
         }
         let context = || format!("cannot write {}; choose another --directory", path.display());
-        std::fs::create_dir_all(files::directory(&path)).with_context(context)?;
-        files::write_one(&path, bytes, false).with_context(context)?;
+        std::fs::create_dir_all(atomic::directory_of(&path)).with_context(context)?;
+        atomic::write(&path, bytes, atomic::ORDINARY, Durability::Unsynced)
+            .with_context(context)?;
     }
     Ok(directory)
 }

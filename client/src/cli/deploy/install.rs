@@ -1,12 +1,13 @@
 //! `atelier deploy install`: installs a node's bundle or a worker token, and starts its service.
 
-use std::fs::{File, Permissions};
-use std::io::{self, ErrorKind, IsTerminal, Read, Write};
+use std::fs::Permissions;
+use std::io::{self, ErrorKind, IsTerminal, Read};
 use std::os::unix::fs::{PermissionsExt, fchown};
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
+use atelier_files::atomic::{self, Durability};
 use atelier_proto::worker_token::{TokenError, WorkerToken};
 
 use super::args::InstallArgs;
@@ -202,15 +203,13 @@ fn write(directory: &Path, name: &str, text: &str, group: Option<u32>) -> io::Re
         std::fs::create_dir(directory)?;
         std::fs::set_permissions(directory, Permissions::from_mode(0o755))?;
     }
-    let mut file = tempfile::NamedTempFile::new_in(directory)?;
-    file.write_all(text.as_bytes())?;
+
+    let file = atomic::stage(directory, text.as_bytes(), atomic::SECRET)?;
     if group.is_some() {
         fchown(file.as_file(), None, group)?;
         file.as_file().set_permissions(Permissions::from_mode(0o640))?;
     }
-    file.as_file().sync_all()?;
-    file.persist(directory.join(name))?;
-    File::open(directory)?.sync_all()
+    atomic::commit(file, &directory.join(name), Durability::Full)
 }
 
 /// Runs a program, and returns its standard output.

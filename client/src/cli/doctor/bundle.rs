@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use atelier_client::{Client, Status, Survey};
+use atelier_files::atomic::{self, Durability};
 
 use crate::cli::failure::{Exit, Failure};
-use crate::cli::output::files::{self, check_output};
+use crate::cli::output::files::check_output;
 use crate::cli::output::json::cluster::DoctorView;
 use crate::cli::output::json::member::MemberView;
 use crate::cli::output::json::queue::{ListView, QueueView, SettingView, VersionView};
@@ -48,13 +49,10 @@ impl Bundle {
             return Err(Failure::new(Exit::Usage, what)
                 .hint(format!("use a name that ends in .tar instead of .{packed}")));
         }
-        let file = tempfile::Builder::new().prefix(".atelier-").tempfile_in(files::directory(path));
-        let path = path.to_owned();
-        match file {
-            Ok(file) => Ok(Self { path, file }),
-            // The error's own text names the temporary file, which tells nobody anything.
-            Err(error) => Err(unwritten(&path, &std::io::Error::from(error.kind()))),
-        }
+
+        let file = atomic::stage(atomic::directory_of(path), &[], atomic::SECRET)
+            .map_err(|error| unwritten(path, &error))?;
+        Ok(Self { path: path.to_owned(), file })
     }
 
     pub(crate) fn write(
@@ -65,7 +63,7 @@ impl Bundle {
     ) -> Result<(), Failure> {
         let Self { path, file } = self;
         fill(file.as_file(), view, survey, records)
-            .and_then(|()| file.persist(&path).map_err(|failed| failed.error))
+            .and_then(|()| atomic::commit(file, &path, Durability::Unsynced))
             .map_err(|error| unwritten(&path, &error))?;
         note(&format!("wrote {}", path.display()));
         Ok(())

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use atelier_client::{Author, Client, Member, MutePlan, Options};
+use atelier_files::atomic::{self, Durability};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -26,7 +27,6 @@ use tokio::time::{sleep, timeout};
 use crate::cli::connection::context::{Context, PATIENCE_ASK, PATIENCE_CHANGE};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::operator;
-use crate::cli::output::files;
 use crate::cli::output::json::{self, Body, Document};
 use crate::cli::output::text::{joined, named, note, rfc3339};
 use args::{DrillArgs, Target};
@@ -112,9 +112,9 @@ fn check_arguments(args: &DrillArgs) -> Result<(), Failure> {
     };
     let fault = if path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/") {
         "it is a directory".to_owned()
-    } else if !files::directory(path).is_dir() {
+    } else if !atomic::directory_of(path).is_dir() {
         "its directory does not exist".to_owned()
-    } else if let Err(error) = tempfile::tempfile_in(files::directory(path)) {
+    } else if let Err(error) = tempfile::tempfile_in(atomic::directory_of(path)) {
         error.kind().to_string()
     } else {
         return Ok(());
@@ -315,9 +315,9 @@ fn save(path: &Path, report: &Report) -> Result<(), Failure> {
     } else {
         json::pretty(&Document::from(Body::Drill(Box::new(report.clone())))) + "\n"
     };
-    files::write_one(path, text.as_bytes(), true).map_err(|error| {
-        Failure::new(Exit::Failed, format!("cannot write {}: {error}", path.display()))
-    })?;
+    atomic::write(path, text.as_bytes(), atomic::ORDINARY, Durability::Contents).map_err(
+        |error| Failure::new(Exit::Failed, format!("cannot write {}: {error}", path.display())),
+    )?;
     note(&format!("wrote {}", path.display()));
     Ok(())
 }

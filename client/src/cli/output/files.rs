@@ -1,12 +1,11 @@
 //! Validates output paths and writes images atomically.
 
 use std::ffi::OsString;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use atelier_client::{Image, Preview};
-use tempfile::NamedTempFile;
+use atelier_files::atomic::{self, Durability};
 
 use crate::cli::failure::{Exit, Failure};
 
@@ -17,7 +16,7 @@ use crate::cli::failure::{Exit, Failure};
 pub(crate) fn write(output: &Path, images: &[Image]) -> anyhow::Result<Vec<PathBuf>> {
     let paths: Vec<_> = (0..images.len()).map(|at| numbered(output, at, images.len())).collect();
     for (path, image) in paths.iter().zip(images) {
-        write_one(path, &image.bytes, true)
+        atomic::write(path, &image.bytes, atomic::ORDINARY, Durability::Contents)
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(paths)
@@ -28,43 +27,14 @@ pub(crate) fn write(output: &Path, images: &[Image]) -> anyhow::Result<Vec<PathB
 /// # Errors
 /// When the file cannot be written; it is as it was.
 pub(crate) fn write_preview(path: &Path, preview: &Preview) -> anyhow::Result<()> {
-    write_one(path, &preview.png, false).with_context(|| format!("cannot write {}", path.display()))
-}
-
-/// Beside its place first and then renamed, so that a reader never sees half a picture.
-pub(crate) fn write_one(path: &Path, bytes: &[u8], durable: bool) -> anyhow::Result<()> {
-    staged(path, bytes, durable)?.persist(path).map_err(|failed| failed.error)?;
-    Ok(())
-}
-
-/// Writes a temporary file in the directory of `path`.
-pub(crate) fn staged(path: &Path, bytes: &[u8], durable: bool) -> std::io::Result<NamedTempFile> {
-    let mut builder = tempfile::Builder::new();
-    // Readable as any other new file: the process's mask takes away what it should.
-    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o666);
-    let builder = builder.prefix(".atelier-").permissions(mode);
-    // The error's own text names the temporary file, which tells nobody anything.
-    let made = builder.tempfile_in(directory(path));
-    let mut file = made.map_err(|error| std::io::Error::from(error.kind()))?;
-    file.as_file_mut().write_all(bytes)?;
-    if durable {
-        file.as_file().sync_all()?;
-    }
-    Ok(file)
+    atomic::write(path, &preview.png, atomic::ORDINARY, Durability::Unsynced)
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Returns a warning if an image is no PNG, although its file's name says so.
 pub(crate) fn format_warning(images: &[Image]) -> Option<String> {
     let other = images.iter().map(|it| &it.artifact.media_type).find(|it| *it != "image/png")?;
     Some(format!("the pool's server returned {other} instead of a PNG; it is saved unchanged"))
-}
-
-/// Where the file lies.
-pub(crate) fn directory(path: &Path) -> &Path {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    }
 }
 
 /// `cat.png` for one image; `cat-0.png`, `cat-1.png` for several.
@@ -120,7 +90,7 @@ pub(crate) fn check_output(output: &Path) -> Result<(), Failure> {
             format!("give a file name, such as {}", file.display()),
         );
     }
-    let directory = directory(output);
+    let directory = atomic::directory_of(output);
     if !directory.is_dir() {
         return refuse(
             "its directory does not exist",

@@ -8,7 +8,7 @@ use atelier_client::{Client, GenerateError, JobId, JobInfo, WorkflowOutputs, Wor
 
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
-use crate::cli::output::files::{STDOUT, staged};
+use crate::cli::output::files::STDOUT;
 use crate::cli::output::json::pool::OutputFileView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note, plain};
@@ -87,10 +87,9 @@ fn write_new(directory: &Path, name: &str, job: JobId, bytes: &[u8]) -> io::Resu
             continue;
         }
         // Another process may take the name meanwhile.
-        match staged(&path, bytes, true)?.persist_noclobber(&path) {
-            Ok(_) => return Ok(path),
-            Err(failed) if failed.error.kind() == ErrorKind::AlreadyExists => {}
-            Err(failed) => return Err(failed.error),
+        match atelier_files::atomic::write_new(&path, bytes) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            written => return written.map(|()| path),
         }
     }
     Err(io::Error::other(format!("it exists, and so does {stem}-{job}.{extension}")))

@@ -1,7 +1,8 @@
 //! The three sources of settings, and what is told of those that do not fit.
 
+use super::Config;
 use super::fields::{self, Field, Kind};
-use super::{Config, text_file};
+use atelier_files::hints::{syntax_hint, value_hint};
 use std::fmt;
 use toml::Value;
 
@@ -112,7 +113,7 @@ impl Fault {
     }
 
     fn syntax(file: &str, content: &str, error: &toml::de::Error) -> Self {
-        let hint = error.span().and_then(|span| text_file::syntax_hint(content, span.start));
+        let hint = error.span().and_then(|span| syntax_hint(content, span.start));
         let hint = hint.map(|hint| format!("\nhint: {hint}")).unwrap_or_default();
         let text = format!("invalid TOML: {}{hint}", error.to_string().trim_end());
         Self { key: file.to_owned(), text, origin: String::new() }
@@ -213,7 +214,7 @@ fn apply_table(
         let key = if parent.is_empty() { name.clone() } else { format!("{parent}.{name}") };
         let field = fields::all().find(|field| field.key == key);
         let is_table = fields::all().any(|field| field.key.starts_with(&format!("{key}.")));
-        if let Some(text) = field.and(value.as_str()).and_then(text_file::value_hint) {
+        if let Some(text) = field.and(value.as_str()).and_then(value_hint) {
             faults.push(Fault { key, text, origin: origin.to_owned() });
             continue;
         }

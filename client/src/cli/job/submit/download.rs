@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use atelier_client::{Accepted, BatchOutcome, Client, Error, JobInfo, Phase, RefusalKind};
+use atelier_files::atomic::{self, Durability};
 use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
 
@@ -178,8 +179,9 @@ impl Downloads {
             check_place(&self.directory, name).map_err(anyhow::Error::msg)?;
             let path = self.directory.join(name);
             let failed = || format!("cannot write {}", path.display());
-            std::fs::create_dir_all(files::directory(&path)).with_context(failed)?;
-            files::write_one(&path, &image.bytes, true).with_context(failed)?;
+            std::fs::create_dir_all(atomic::directory_of(&path)).with_context(failed)?;
+            atomic::write(&path, &image.bytes, atomic::ORDINARY, Durability::Contents)
+                .with_context(failed)?;
         }
         entry.files = names.iter().map(|name| name.to_string_lossy().into_owned()).collect();
         Ok(())

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::io::{self, Read};
 
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
 use super::detect::is_content;
 
@@ -54,7 +54,7 @@ impl<R: Read> Decoded<R> {
         if let Some((_, what)) = NOT_SUPPORTED.iter().find(|(magic, _)| start.starts_with(magic)) {
             return Err(io::Error::other(format!("it is {what}; save it as CSV UTF-8")));
         }
-        let decoder = encoding.unwrap_or_else(|| without_mark(start)).new_decoder();
+        let decoder = encoding.unwrap_or_else(|| atelier_files::text::detect(start)).new_decoder();
         let (ready, error, has_ended) = Default::default();
         let mut decoded = Self { bytes, decoder, ready, error, has_ended, line: 1, previous: '\n' };
         decoded.decode(start);
@@ -131,23 +131,5 @@ impl<R: Read> Read for Decoded<R> {
             Some(error) if self.ready.is_empty() => Err(io::Error::other(error.clone())),
             _ => self.ready.read(buffer),
         }
-    }
-}
-
-/// Recognises UTF-16 by the zero byte of its ASCII characters. Line ends count first, because some
-/// CJK characters look like ASCII in the other byte order.
-fn without_mark(start: &[u8]) -> &'static Encoding {
-    let score = |unit: fn([u8; 2]) -> u16| {
-        let units = start.as_chunks::<2>().0.iter().map(|pair| unit(*pair));
-        let line_ends = units.clone().filter(|unit| matches!(unit, 0x0a | 0x0d)).count();
-        (line_ends, units.filter(|unit| (0x20..0x7f).contains(unit)).count())
-    };
-    let (little, big) = (score(u16::from_le_bytes), score(u16::from_be_bytes));
-    match little.max(big) {
-        (0, 0) => UTF_8,
-        // One stray NUL does not make a UTF-8 file UTF-16.
-        _ if str::from_utf8(start).is_ok() && little.1.max(big.1) * 16 < start.len() => UTF_8,
-        best if best == little => UTF_16LE,
-        _ => UTF_16BE,
     }
 }

@@ -1,0 +1,15 @@
+//! Reading and writing local files, for the node and the CLI.
+//!
+//! ```text
+//!   atomic:  temporary file ──► sync ──► rename ──► sync of the directory
+//!   text:    UTF-8 or UTF-16, with any line endings ──► String ──► hints, if it does not parse
+//! ```
+//!
+//! Every call blocks. It must not know what the files mean.
+
+#![forbid(unsafe_code)]
+
+#[cfg(unix)]
+pub mod atomic;
+pub mod hints;
+pub mod text;
