@@ -50,7 +50,7 @@ impl Artifacts {
         tenant: Option<&str>,
     ) -> Result<ArchivedImage, FetchError> {
         let bucket = self.bucket.as_deref().ok_or(FetchError::NotFound(digest))?;
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.state();
         let detail = match find(bucket, &state, digest, tenant).await {
             Ok(Found::Intact(image)) => return Ok(image),
             Ok(Found::Absent) => return Err(FetchError::NotFound(digest)),
@@ -63,11 +63,6 @@ impl Artifacts {
             }
         };
         Err(FetchError::Archive { digest, detail })
-    }
-
-    /// Whether the bucket has an image, which then needs no copy on a node.
-    pub(crate) fn is_archived(&self, digest: Digest) -> bool {
-        self.parts.view.borrow().state.is_archived(&digest)
     }
 }
 

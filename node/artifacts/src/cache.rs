@@ -11,9 +11,10 @@ use atelier_state::job::Digest;
 use atelier_state::mutants::FeatureBug;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -87,7 +88,7 @@ impl Artifacts {
                 evicted += 1;
             }
         }
-        let mut sizes = cache.sizes();
+        let mut sizes = cache.sizes.lock();
         sizes.is_full = evicted == 0 && sizes.total >= cache.bytes_max;
         Ok(evicted)
     }
@@ -129,19 +130,19 @@ impl Cache {
     }
 
     fn usage(&self) -> CacheUsage {
-        let sizes = self.sizes();
+        let sizes = self.sizes.lock();
         CacheUsage { bytes: sizes.total, bytes_max: self.bytes_max, is_full: sizes.is_full }
     }
 
     fn is_at_limit(&self) -> bool {
-        self.sizes().total >= self.bytes_max
+        self.sizes.lock().total >= self.bytes_max
     }
 
     /// Lists the store and corrects the count, which lacks what was there at the start and what
     /// was deleted by hand.
     async fn measure(&self) -> Result<Vec<(Digest, Duration)>, ShelfError> {
         // Read before the listing, so that an artifact which is stored meanwhile stays counted.
-        let mut counted = self.sizes().by_digest.clone();
+        let mut counted = self.sizes.lock().by_digest.clone();
         let stored = self.inner.list().await?;
         for (digest, _) in &stored {
             tokio::task::coop::consume_budget().await;
@@ -155,7 +156,7 @@ impl Cache {
 
     /// Records an artifact's size, or that it is gone.
     fn record(&self, digest: Digest, bytes: Option<u64>) {
-        let mut sizes = self.sizes();
+        let mut sizes = self.sizes.lock();
         let before = match bytes {
             Some(bytes) => sizes.by_digest.insert(digest, bytes),
             None => sizes.by_digest.remove(&digest),
@@ -166,10 +167,6 @@ impl Cache {
         } else {
             sizes.is_full = false;
         }
-    }
-
-    fn sizes(&self) -> MutexGuard<'_, Sizes> {
-        self.sizes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

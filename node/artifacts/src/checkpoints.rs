@@ -23,7 +23,7 @@ pub use message::CheckpointError;
 use super::peers::{Candidate, PeerHealth};
 use atelier_engine::port::Point;
 use atelier_net::channel_pool::Lines;
-use atelier_ports::view::View;
+use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, RaftStatus};
 use atelier_state::job::{ArtifactRef, Digest, JobId};
 use atelier_state::lease::FencingToken;
@@ -31,8 +31,9 @@ use atelier_state::mutants::{self, Mutant};
 use atelier_state::roster::NodeId;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use held::Held;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -126,6 +127,7 @@ const OFFERS_MAX: usize = 2;
 /// The checkpoints of one peer.
 pub struct Checkpoints {
     parts: CheckpointParts,
+    view: ViewHandle,
     settings: CheckpointSettings,
     held: Mutex<Held>,
     peers: PeerHealth,
@@ -135,7 +137,13 @@ impl Checkpoints {
     /// Makes the checkpoints of one peer, of which there are none yet.
     pub fn new(parts: CheckpointParts, settings: CheckpointSettings) -> Checkpoints {
         let peers = PeerHealth::new(settings.shy);
-        Checkpoints { parts, settings, held: Mutex::default(), peers }
+        Checkpoints {
+            view: parts.view.clone().into(),
+            parts,
+            settings,
+            held: Mutex::default(),
+            peers,
+        }
     }
 
     /// Records which members the leader does not hear from. They are not waited for.
@@ -145,15 +153,15 @@ impl Checkpoints {
 
     /// Holds a checkpoint here, unless a newer one of the job is held or the job has ended.
     pub fn put(&self, checkpoint: Checkpoint) {
-        if !is_needed(&self.parts.view.borrow(), checkpoint.job, checkpoint.token) {
+        if !is_needed(&self.view.get(), checkpoint.job, checkpoint.token) {
             return;
         }
-        self.held().put(checkpoint);
+        self.held.lock().put(checkpoint);
     }
 
     /// Returns the newest checkpoint of a job that is held here.
     pub fn here(&self, job: JobId) -> Option<Checkpoint> {
-        self.held().get(job).cloned()
+        self.held.lock().get(job).cloned()
     }
 
     /// Sends a checkpoint to one other peer, and says to whom. Without one that takes it, it is
@@ -184,7 +192,7 @@ impl Checkpoints {
     /// successor on, so that every worker has another one. Those that may not respond are last.
     fn candidates(&self) -> Vec<Candidate> {
         let status = self.parts.status.borrow().clone();
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.view.state();
         let mut nodes: Vec<NodeId> = Vec::new();
         for group in [&status.voters, &status.learners] {
             nodes.extend(group.iter().filter(|node| **node > status.node));
@@ -245,14 +253,15 @@ impl Checkpoints {
 
     /// Returns the pictures that the worker of a running job has finished; none where it does not answer in time.
     pub async fn finished(&self, job: JobId, worker: NodeId) -> Vec<ArtifactRef> {
-        let (peers, is_ephemeral) =
-            (self.candidates(), self.parts.view.borrow().state.is_ephemeral(worker));
+        let peers = self.candidates();
+        let is_ephemeral = self.view.state().is_ephemeral(worker);
         let found = match peers.iter().find(|peer| peer.node == worker) {
-            Some(Candidate { node, address, .. }) => tokio::select! {
-                biased;
-                found = self.ask(*node, address, job) => found,
-                () = self.parts.clock.sleep(self.settings.ask) => None,
-            },
+            Some(Candidate { node, address, .. }) => self
+                .parts
+                .clock
+                .timeout(self.settings.ask, self.ask(*node, address, job))
+                .await
+                .flatten(),
             // Any node that it has been attached to may hold its checkpoint.
             None if is_ephemeral => self.newest_where(job, |_| true).await,
             None => self.here(job),
@@ -272,30 +281,20 @@ impl Checkpoints {
 
     /// Drops what nobody needs any more; returns how many.
     pub fn collect(&self) -> usize {
-        let view = self.parts.view.borrow().clone();
-        self.held().retain(|checkpoint| is_needed(&view, checkpoint.job, checkpoint.token))
+        let view = self.view.get();
+        self.held.lock().retain(|checkpoint| is_needed(&view, checkpoint.job, checkpoint.token))
     }
 
     /// Collects after changes of the view until `shutdown`.
     pub async fn run_collector(self: Arc<Self>, shutdown: CancellationToken) {
-        let mut view = self.parts.view.clone();
-        loop {
-            tokio::select! {
-                biased;
-                () = shutdown.cancelled() => return,
-                changed = view.changed() => if changed.is_err() { return },
+        let mut view = self.view.clone();
+        let collect = async {
+            while view.changed().await.is_ok() {
+                self.collect();
+                self.parts.clock.sleep(self.settings.collect_every).await;
             }
-            self.collect();
-            tokio::select! {
-                biased;
-                () = shutdown.cancelled() => return,
-                () = self.parts.clock.sleep(self.settings.collect_every) => {}
-            }
-        }
-    }
-
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        };
+        shutdown.run_until_cancelled(collect).await;
     }
 }
 

@@ -91,7 +91,7 @@ impl Artifacts {
 
     pub(crate) fn goal(&self, status: &RaftStatus) -> Goal {
         let copies = self.settings.copies.min(status.voters.len().max(1));
-        Goal::new(copies, status, &self.parts.view.borrow().state)
+        Goal::new(copies, status, &self.state())
     }
 
     /// Sends copies until the goal is met or no candidate is left, and adds each to `holders`.
@@ -149,7 +149,7 @@ impl Artifacts {
     /// Lists the other members that store images: voters, then learners, and last those that may not
     /// respond. Each `turn` starts at another one, so that copies spread.
     pub(crate) fn candidates_for_copies(&self, status: &RaftStatus, turn: usize) -> Vec<Candidate> {
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.state();
         let stores = |node: &NodeId| !stores_no_images(&state, *node);
         let mut nodes = Vec::new();
         for group in [&status.voters, &status.learners] {

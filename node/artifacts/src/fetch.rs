@@ -27,8 +27,8 @@ impl Artifacts {
             }
         };
         let bytes = match self.fetch_from_peers(digest).await {
-            Err(_) if self.bucket.is_some() && self.is_archived(digest) => {
-                let state = self.parts.view.borrow().state.clone();
+            Err(_) if self.bucket.is_some() && self.state().is_archived(&digest) => {
+                let state = self.state();
                 let tenant = state.artifact_jobs(digest).next().map(|job| &*job.submit.tenant);
                 self.fetch_archived_of(digest, tenant).await?.bytes
             }
@@ -42,12 +42,12 @@ impl Artifacts {
 
     /// Whether every node has responded that it does not have an artifact, and it is not archived.
     pub async fn is_lost(&self, digest: Digest) -> bool {
-        !self.is_archived(digest)
+        !self.state().is_archived(&digest)
             && matches!(self.fetch(digest).await, Err(FetchError::NotFound(_)))
     }
 
     async fn fetch_from_peers(&self, digest: Digest) -> Result<Bytes, FetchError> {
-        let length = self.parts.view.borrow().state.artifact_holders(&digest).map(|it| it.bytes);
+        let length = self.state().artifact_holders(&digest).map(|it| it.bytes);
         let hedge_delay = self.hedge_delay(length.unwrap_or(0));
         let mut candidates = self.candidates_for_fetch(digest).into_iter();
         let mut requests = FuturesUnordered::new();
@@ -78,7 +78,7 @@ impl Artifacts {
     /// Those that may not respond come last.
     fn candidates_for_fetch(&self, digest: Digest) -> Vec<Candidate> {
         let status = self.parts.status.borrow().clone();
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.state();
         let holders = state.artifact_refs(&digest).take(HOLDERS_MAX).flat_map(|it| &it.holders);
         let mut nodes: Vec<NodeId> = holders.copied().collect();
         nodes.sort_by_key(|node| state.region_of(*node) != state.region_of(status.node));

@@ -4,7 +4,6 @@
 
 use super::copies::Goal;
 use super::inventory::{NAMES_MAX, Need, Owner, Scope};
-use super::models::lock;
 use super::repair::CopyError;
 use super::reserve::stores_no_images;
 use super::{Artifacts, FetchError};
@@ -63,13 +62,11 @@ impl Artifacts {
     ) -> HandOver {
         let mut progress = self.join_hand_over(leaves, staying);
         let has_ended = |it: &HandOver| !matches!(it, HandOver::Copying { .. });
-        tokio::select! {
-            biased;
-            _ = progress.wait_for(has_ended) => {}
-            () = self.parts.clock.sleep(within) => {}
-        }
+        self.parts.clock.timeout(within, progress.wait_for(has_ended)).await;
+
         let now = progress.borrow().clone();
-        lock(&self.hand_overs)
+        self.hand_overs
+            .lock()
             .retain(|_, (_, it)| !(has_ended(&now) && it.same_channel(&progress)));
         now
     }
@@ -87,7 +84,7 @@ impl Artifacts {
         leaves: NodeId,
         staying: BTreeSet<NodeId>,
     ) -> watch::Receiver<HandOver> {
-        let mut running = lock(&self.hand_overs);
+        let mut running = self.hand_overs.lock();
         running.retain(|_, (_, progress)| progress.has_changed().is_ok());
         if let Some((_, progress)) = running.get(&leaves).filter(|(stay, _)| *stay == staying) {
             return progress.clone();
@@ -153,14 +150,14 @@ impl Artifacts {
         // An image that will have one copy is read there, while an intact one can still be had.
         let (mut done, total) = (0, last_copies.values().map(|it| it.len() as u64).sum());
         for (node, mut needs) in last_copies {
-            needs.retain(|need| !lock(&self.verified).contains(&(node, need.digest)));
+            needs.retain(|need| !self.verified.lock().contains(&(node, need.digest)));
             for batch in needs.chunks(VERIFIED_AT_ONCE) {
                 progress.send_replace(HandOver::Copying { done, total, name: String::new() });
                 let digests = Vec::from_iter(batch.iter().map(|need| need.digest));
                 let intact = self.intact_on(node, &digests).await;
                 let damaged = batch.iter().filter(|need| !intact.contains(&need.digest));
                 at_risk.extend(damaged.map(|need| (need.clone(), vec![leaves])));
-                lock(&self.verified).extend(intact.into_iter().map(|digest| (node, digest)));
+                self.verified.lock().extend(intact.into_iter().map(|digest| (node, digest)));
                 done += batch.len() as u64;
             }
         }

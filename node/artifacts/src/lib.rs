@@ -36,7 +36,7 @@ use atelier_net::channel_pool::Lines;
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::blobs::BlobStore;
 use atelier_ports::tasks;
-use atelier_ports::view::View;
+use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, RaftStatus};
 use atelier_state::State;
 use atelier_state::job::Digest;
@@ -45,10 +45,11 @@ use atelier_state::mutants::{self, Mutant};
 use atelier_state::roster::NodeId;
 use bytes::Bytes;
 use cache::Cache;
+use parking_lot::Mutex;
 use peers::PeerHealth;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -172,6 +173,7 @@ pub struct Kept {
 /// The artifacts of one peer.
 pub struct Artifacts {
     parts: ArtifactParts,
+    view: ViewHandle,
     settings: ArtifactSettings,
     bucket: Option<Arc<dyn BlobStore>>,
     // The same object as `parts.shelf`, if the store has a size limit.
@@ -207,6 +209,7 @@ impl Artifacts {
         }
         let (bucket, has_stable_leader) = (None, AtomicBool::new(false));
         Artifacts {
+            view: parts.view.clone().into(),
             parts,
             settings,
             bucket,
@@ -312,7 +315,7 @@ impl Artifacts {
 
     /// Says how many bytes an artifact has: by its jobs, else as it lies here; none where neither is.
     pub async fn length(&self, digest: Digest) -> Option<u64> {
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.state();
         match state.artifact_holders(&digest) {
             Some(named) => Some(named.bytes),
             None => self.parts.shelf.length(digest).await.ok().flatten(),
@@ -338,7 +341,7 @@ impl Artifacts {
     }
 
     fn state(&self) -> State {
-        self.parts.view.borrow().state.clone()
+        self.view.state()
     }
 
     fn has_stable_leader(&self) -> bool {

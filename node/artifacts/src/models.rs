@@ -43,15 +43,16 @@ use atelier_engine::text_to_image::loras_of;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::blobs::BlobStore;
 use atelier_ports::model_store::{LocalModel, ModelStore, ModelStoreError};
-use atelier_ports::view::View;
+use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, RaftStatus, tasks};
 use atelier_state::State;
 use atelier_state::registry::{Blob, Manifest, StorageFaultKind};
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
@@ -78,6 +79,7 @@ pub struct ModelParts {
 pub struct Models {
     this: Weak<Models>,
     parts: ModelParts,
+    view: ViewHandle,
     store: Arc<store::Store>,
     library: Arc<library::Library>,
     /// The last listing of all members' libraries, with its time.
@@ -112,6 +114,7 @@ impl Models {
             replicated: Mutex::default(),
             bucket: OnceLock::new(),
             origin: OnceLock::new(),
+            view: parts.view.clone().into(),
             parts,
         })
     }
@@ -221,8 +224,4 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
         // The runtime is shutting down, and drops this task next.
         Err(_) => std::future::pending().await,
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -5,8 +5,8 @@
 use atelier_ports::RaftStatus;
 use atelier_state::State;
 use atelier_state::roster::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A peer that may be called.
@@ -96,7 +96,7 @@ impl PeerHealth {
     }
 
     fn known(&self, now: Duration) -> MutexGuard<'_, Known> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         known.failed_at.retain(|_, at| now.saturating_sub(*at) < self.memory);
         if now.saturating_sub(known.reported_at) >= self.memory {
             known.reported.clear();

@@ -6,7 +6,7 @@
 
 use super::copies::Goal;
 use super::inventory::{Care, Need, Owner, Scope};
-use super::models::{blocking, lock};
+use super::models::blocking;
 use super::{Artifacts, FetchError, until};
 use atelier_ports::RaftStatus;
 use atelier_ports::blob_store::ShelfError;
@@ -14,8 +14,8 @@ use atelier_ports::model_store::ModelStore;
 use atelier_state::job::Digest;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::roster::NodeId;
+use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::MutexGuard;
 use std::time::Duration;
 
 /// Between two checks whether a region has come back or a label has changed.
@@ -73,7 +73,7 @@ impl Artifacts {
             if is_image {
                 self.note_regions(need.digest, &goal, &holders);
             }
-            lock(&self.located).insert(need.digest, holders);
+            self.located.lock().insert(need.digest, holders);
         }
         Ok(sent)
     }
@@ -121,7 +121,7 @@ impl Artifacts {
         goal: &Goal,
     ) -> Result<Vec<(Need, Vec<NodeId>)>, ShelfError> {
         // Read before the listing, so that an artifact which is stored meanwhile stays counted.
-        let (exposed, known) = (self.exposed().clone(), lock(&self.located).clone());
+        let (exposed, known) = (self.exposed().clone(), self.located.lock().clone());
         let (here, mut survey) =
             (self.parts.shelf.list().await?, self.survey(Scope::All, goal).await);
         let (mut left, mut uploads) = (std::mem::take(&mut survey.left), exposed.clone());
@@ -159,7 +159,7 @@ impl Artifacts {
                 }
             }
         }
-        *lock(&self.located) = located;
+        *self.located.lock() = located;
         self.exposed().retain(|digest, _| !exposed.contains_key(digest));
         for (need, holders) in short.iter().filter(|(need, _)| need.file.is_none()) {
             self.note_regions(need.digest, goal, holders);
@@ -179,7 +179,7 @@ impl Artifacts {
                 |now: &RaftStatus| now.addresses != known.addresses || now.voters != known.voters;
             tokio::select! {
                 biased;
-                () = until(&mut status, has_changed) => lock(&self.verified).clear(),
+                () = until(&mut status, has_changed) => self.verified.lock().clear(),
                 () = self.regions_need_repair(&conditions) => {}
                 () = self.parts.clock.sleep(self.settings.collect_every) => {}
             }
@@ -221,13 +221,13 @@ impl Artifacts {
     }
 
     pub(crate) fn unresponsive(&self) -> BTreeSet<NodeId> {
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.state();
         let mut nodes = self.peers.unresponsive(self.parts.clock.now(), &state);
         nodes.retain(|node| !state.is_ephemeral(*node));
         nodes
     }
 
     fn exposed(&self) -> MutexGuard<'_, BTreeMap<Digest, Vec<NodeId>>> {
-        lock(&self.exposed)
+        self.exposed.lock()
     }
 }

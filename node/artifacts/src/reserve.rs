@@ -30,7 +30,7 @@ impl Artifacts {
 
     pub(crate) fn stores_none(&self) -> bool {
         let node = self.parts.status.borrow().node;
-        stores_no_images(&self.parts.view.borrow().state, node)
+        stores_no_images(&self.state(), node)
     }
 
     /// Stores an artifact on this node, unless it stores none or lacks the space.
@@ -62,7 +62,7 @@ impl Artifacts {
 
     pub(crate) async fn spare_bytes(&self) -> Option<u64> {
         let (free, total) = self.parts.shelf.space().await?;
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.state();
         // A new snapshot is written before the old one is deleted.
         let snapshots = 2 * (state.unfinished_bytes() + state.ended_bytes());
         Some(free.saturating_sub(RESERVE_BYTES_MAX.min(total / 4) + snapshots))

@@ -20,9 +20,10 @@ use atelier_state::job::Digest;
 use atelier_state::{Phase, State, features};
 use bytes::Bytes;
 use ledger::{Ledger, Space};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tonic::Status;
 
@@ -101,26 +102,22 @@ struct Reservation<'a>(&'a Uploads, Digest);
 
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        self.0.ledger().release(self.1);
+        self.0.ledger.lock().release(self.1);
     }
 }
 
 impl Uploads {
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Notes another node's reply to the copy of an upload, if that is a refusal at the limit.
     pub(crate) fn note_refusal(&self, digest: Digest, status: &Status) {
         let figure = |name: &str| status.metadata().get(name)?.to_str().ok()?.parse().ok();
         if let [Some(used), Some(limit)] = UPLOAD_REFUSED.map(figure) {
-            self.ledger().swap_refusal(digest, Some((used, limit)));
+            self.ledger.lock().swap_refusal(digest, Some((used, limit)));
         }
     }
 
     /// Returns the tenant of an upload that is being stored.
     pub(crate) fn arriving_for(&self, digest: Digest) -> Option<Arc<str>> {
-        self.ledger().arriving_for(digest)
+        self.ledger.lock().arriving_for(digest)
     }
 }
 
@@ -134,7 +131,7 @@ impl Artifacts {
         let _reservation = self.reserve(tenant, digest, bytes.len() as u64, false).await?;
         let kept = self.keep_as(digest, bytes).await;
         // A node that stores no images learns of the limit only from the others.
-        let refused = self.uploads.ledger().swap_refusal(digest, None);
+        let refused = self.uploads.ledger.lock().swap_refusal(digest, None);
         kept.map_err(|error| match refused {
             Some((used, limit)) => UploadError::TenantFull { used, limit },
             None => error.into(),
@@ -158,7 +155,7 @@ impl Artifacts {
     /// Returns the figures of this node's uploads without reading the disk.
     pub fn upload_usage(&self) -> UploadUsage {
         let refused = self.uploads.refused.load(Ordering::Relaxed);
-        UploadUsage { bytes: self.uploads.ledger().total(), refused }
+        UploadUsage { bytes: self.uploads.ledger.lock().total(), refused }
     }
 
     async fn reserve(
@@ -170,7 +167,7 @@ impl Artifacts {
     ) -> Result<Reservation<'_>, UploadError> {
         let is_new = !matches!(self.parts.shelf.length(digest).await, Ok(Some(_)));
         let attempt = |space: Space| {
-            let mut ledger = self.uploads.ledger();
+            let mut ledger = self.uploads.ledger.lock();
             if is_new {
                 ledger.check(tenant, digest, bytes, space, is_copy)?;
             }
@@ -191,7 +188,7 @@ impl Artifacts {
     }
 
     async fn upload_space(&self) -> Space {
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.state();
         let setting = match state.settings().uploads_tenant_bytes_max() {
             // Below its level, nobody could raise the default.
             bytes if bytes > 0 && state.features() >= features::CAUSES => bytes,
@@ -228,9 +225,9 @@ impl Artifacts {
 
     async fn recount(&self) -> Result<(), ShelfError> {
         // Read before the listing, so that an upload which is stored meanwhile stays counted.
-        let settled = self.uploads.ledger().settled();
+        let settled = self.uploads.ledger.lock().settled();
         let stored = self.parts.shelf.list().await?;
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.state();
         let evicts = self.cache.is_some() && self.bucket.is_some();
         let walk = move || {
             let stored = BTreeSet::from_iter(stored.into_iter().map(|(digest, _)| digest));
@@ -247,13 +244,13 @@ impl Artifacts {
         let (freed, owners, evictable) =
             tasks::blocking(walk).await.expect("a walk does not panic");
         self.uploads.evictable.store(evictable, Ordering::Relaxed);
-        self.uploads.ledger().remove(&freed);
+        self.uploads.ledger.lock().remove(&freed);
         for (digest, tenant) in owners {
             tokio::task::coop::consume_budget().await;
             let Some(tenant) = tenant else { continue };
-            let is_counted = self.uploads.ledger().has(digest);
+            let is_counted = self.uploads.ledger.lock().has(digest);
             if !is_counted && let Some(bytes) = self.parts.shelf.length(digest).await? {
-                self.uploads.ledger().count(&tenant, digest, bytes);
+                self.uploads.ledger.lock().count(&tenant, digest, bytes);
             }
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! Transfers artifacts between nodes as a stream of chunks, which the receiver hashes.
 
+use super::checkpoints::CheckpointError;
 use super::peers::Candidate;
 use super::{ARTIFACT_BYTES_MAX, Artifacts, digest_of};
 use atelier_ports::{DialError, Purpose};
@@ -28,6 +29,8 @@ pub(super) enum CallError {
     Corrupt,
     #[error("its bytes are more than {ARTIFACT_BYTES_MAX}")]
     TooLarge,
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
 }
 
 /// Cuts bytes into chunks without copying them; no bytes are one empty chunk.
@@ -80,14 +83,13 @@ impl Artifacts {
             request.metadata_mut().insert_bin(crate::UPLOAD_TENANT, tenant);
         }
         let within = self.patience(bytes.len());
-        tokio::select! {
-            biased;
-            reply = peer.put_artifact(request) => {
-                let reply = reply.inspect_err(|status| self.uploads.note_refusal(digest, status));
-                reply.map(drop).map_err(|status| Box::new(status).into())
-            }
-            () = self.parts.clock.sleep(within) => Err(CallError::Late(within)),
+
+        let reply = self.parts.clock.timeout(within, peer.put_artifact(request)).await;
+        if let Err(status) = reply.ok_or(CallError::Late(within))? {
+            self.uploads.note_refusal(digest, &status);
+            return Err(Box::new(status).into());
         }
+        Ok(())
     }
 
     /// Fetches an artifact from one peer; none when that does not have it.
@@ -100,28 +102,22 @@ impl Artifacts {
         let cluster = self.settings.cluster.clone();
         let digest_bytes = Bytes::copy_from_slice(&digest.0);
         let request = FetchArtifactRequest { digest: digest_bytes, cluster };
+
+        let clock = &self.parts.clock;
         let fetched = async {
-            let head = tokio::select! {
-                biased;
-                head = peer.get_artifact(request) => head,
-                () = self.parts.clock.sleep(self.settings.call) => {
-                    return Err(CallError::Late(self.settings.call));
-                }
-            };
-            let mut chunks = match head {
+            let head = clock.timeout(self.settings.call, peer.get_artifact(request)).await;
+            let mut chunks = match head.ok_or(CallError::Late(self.settings.call))? {
                 Ok(reply) => reply.into_inner(),
                 Err(status) if status.code() == Code::NotFound => return Ok(None),
                 Err(status) => return Err(CallError::from(Box::new(status))),
             };
+
             let mut bytes = BytesMut::new();
             loop {
                 // Each chunk has its own time: an artifact's length is not known beforehand.
                 let within = self.patience(CHUNK_BYTES);
-                let chunk = tokio::select! {
-                    biased;
-                    chunk = chunks.message() => chunk.map_err(Box::new)?,
-                    () = self.parts.clock.sleep(within) => return Err(CallError::Late(within)),
-                };
+                let chunk = clock.timeout(within, chunks.message()).await;
+                let chunk = chunk.ok_or(CallError::Late(within))?.map_err(Box::new)?;
                 let Some(chunk) = chunk else { return Ok(Some(bytes.freeze())) };
                 if bytes.len() + chunk.data.len() > ARTIFACT_BYTES_MAX {
                     return Err(CallError::TooLarge);
@@ -129,13 +125,10 @@ impl Artifacts {
                 bytes.extend_from_slice(&chunk.data);
             }
         };
+
         // The whole has the time of the largest artifact.
         let within = self.patience(ARTIFACT_BYTES_MAX);
-        let bytes = tokio::select! {
-            biased;
-            bytes = fetched => bytes?,
-            () = self.parts.clock.sleep(within) => return Err(CallError::Late(within)),
-        };
+        let bytes = clock.timeout(within, fetched).await.ok_or(CallError::Late(within))??;
         let Some(bytes) = bytes else { return Ok(None) };
         if digest_of(&bytes).await == digest { Ok(Some(bytes)) } else { Err(CallError::Corrupt) }
     }

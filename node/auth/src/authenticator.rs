@@ -8,15 +8,16 @@ use crate::anonymous::Tally;
 use crate::signed_url::Signer;
 use crate::{Credential, Identity, Permission, Rule, WebhookSigner};
 use atelier_ports::Clock;
-use atelier_ports::view::View;
+use atelier_ports::view::{View, ViewHandle};
 use atelier_proto::credentials::{Fingerprint, node_credential};
 use atelier_proto::peer::v1::AnonymousUse;
 use atelier_state::Digest;
 use atelier_state::auth::{Anonymous, ApiKey, Auth, Role};
 use atelier_state::mutants::FeatureBug;
+use parking_lot::Mutex;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -43,7 +44,7 @@ pub struct AuthenticatorParts<'a> {
 pub struct Authenticator(Arc<Shared>);
 
 struct Shared {
-    view: watch::Receiver<View>,
+    view: ViewHandle,
     clock: Arc<dyn Clock>,
     /// The policy from the node's configuration.
     initial: Option<Arc<Auth>>,
@@ -121,7 +122,8 @@ impl Authenticator {
         let secondary = Some(secondary).filter(|token| !token.is_empty());
         let tokens = || [cluster_token].into_iter().chain(secondary);
         let credentials = tokens().filter(|token| !token.is_empty()).map(node_credential);
-        let started_empty = view.borrow().state.applied().0 == 0;
+        let view = ViewHandle::from(view);
+        let started_empty = view.state().applied().0 == 0;
         let is_trusted = FeatureBug::RestartReopensCluster.is_on() && !started_empty;
         Authenticator(Arc::new(Shared {
             initial: admin_key.map(|key| Arc::new(Auth::closed_with(first_admin(key)))),
@@ -141,9 +143,11 @@ impl Authenticator {
 
     /// Returns the policy in effect: the replicated one, or until then the configured one.
     pub fn policy(&self) -> Arc<Auth> {
-        let view = self.0.view.borrow();
-        let replicated = view.state.auth();
-        self.0.initial.as_ref().filter(|_| !replicated.is_configured).unwrap_or(replicated).clone()
+        let replicated = self.0.view.auth();
+        match &self.0.initial {
+            Some(initial) if !replicated.is_configured => initial.clone(),
+            _ => replicated,
+        }
     }
 
     /// Returns what callers without a key may do. Until this node has caught up, that is nothing if
@@ -205,7 +209,7 @@ impl Authenticator {
                 return Err(Denial::NotCaughtUp);
             }
             let now_ms = self.0.clock.wall_ms();
-            lock(&self.0.anonymous).record(attempt, now_ms);
+            self.0.anonymous.lock().record(attempt, now_ms);
         }
         Ok(identity)
     }
@@ -295,7 +299,7 @@ impl Authenticator {
 
     /// Returns the callers that were admitted without a key, most recent first.
     pub fn anonymous_uses(&self) -> Vec<AnonymousUse> {
-        lock(&self.0.anonymous).entries()
+        self.0.anonymous.lock().entries()
     }
 
     /// Whether this node has a cluster token.
@@ -310,7 +314,7 @@ impl Authenticator {
 
     /// Records that the applied state has reached the leader's read index.
     pub fn note_caught_up(&self) {
-        *lock(&self.0.caught_up_at) = Some(self.0.clock.now());
+        *self.0.caught_up_at.lock() = Some(self.0.clock.now());
     }
 
     /// Records that the peers were asked, and whether one said that the cluster is closed.
@@ -321,7 +325,7 @@ impl Authenticator {
 
     /// Whether the only key that this node knows is the one in its configuration.
     pub fn relies_on_configuration(&self) -> bool {
-        let is_replicated = self.0.view.borrow().state.auth().is_configured;
+        let is_replicated = self.0.view.auth().is_configured;
         self.0.initial.is_some() && !is_replicated && !self.has_confirmation()
     }
 
@@ -333,7 +337,7 @@ impl Authenticator {
 
     /// Whether a leader has confirmed this node's state since its start.
     pub fn has_confirmation(&self) -> bool {
-        lock(&self.0.caught_up_at).is_some()
+        self.0.caught_up_at.lock().is_some()
     }
 
     /// Whether the node can trust the policy in its state, apart from being cut off.
@@ -354,7 +358,7 @@ impl Authenticator {
     /// # Errors
     /// `NotCaughtUp` or `CutOff`.
     pub fn check_current(&self) -> Result<(), Denial> {
-        let caught_up_at = *lock(&self.0.caught_up_at);
+        let caught_up_at = *self.0.caught_up_at.lock();
         match caught_up_at.map(|at| self.0.clock.now().saturating_sub(at)) {
             None if self.needs_confirmation() || self.has_token() && self.0.started_empty => {
                 Err(Denial::NotCaughtUp)
@@ -368,10 +372,6 @@ impl Authenticator {
 fn first_admin(Fingerprint { id, hash }: Fingerprint) -> ApiKey {
     let (name, tenant, hash) = ("admin".to_owned(), String::new(), Digest(*hash.as_bytes()));
     ApiKey { id, name, role: Role::Admin, tenant, created_ms: 0, expires_ms: 0, hash }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

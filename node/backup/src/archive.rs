@@ -23,13 +23,14 @@ mod write;
 use crate::{BucketError, agreement};
 use atelier_artifacts::{Artifacts, FetchError, OldIndex};
 use atelier_ports::blobs::{BlobError, BlobStore};
-use atelier_ports::view::View;
+use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, RaftStatus};
 use atelier_state::{Archive, Command, Job, SetArchive, State};
 use futures_util::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 use schedule::Schedule;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -59,6 +60,7 @@ pub struct ArchiverParts {
 /// One node's access to the archive of kept results.
 pub struct Archiver {
     parts: ArchiverParts,
+    view: ViewHandle,
     schedule: Mutex<Schedule>,
     old: OldIndex,
     /// The cluster's name with its lineage.
@@ -86,7 +88,13 @@ impl Archiver {
     /// Creates the archiver of a node that has object storage.
     pub fn new(parts: ArchiverParts) -> Archiver {
         let old = OldIndex::new(parts.blobs.clone(), String::new());
-        Archiver { parts, schedule: Mutex::default(), old, cluster: String::new() }
+        Archiver {
+            view: parts.view.clone().into(),
+            parts,
+            schedule: Mutex::default(),
+            old,
+            cluster: String::new(),
+        }
     }
 
     /// Sets the cluster's name with its lineage, which tells its results from a restored copy's.
@@ -115,9 +123,9 @@ impl Archiver {
     /// Tries to archive a few jobs, and returns whether any was due.
     async fn archive_due(&self) -> bool {
         let (status, clock) = (self.parts.status.borrow().clone(), &self.parts.clock);
-        let jobs = self.schedule().due(&self.state(), &status, clock.now());
+        let jobs = self.schedule.lock().due(&self.state(), &status, clock.now());
         let outcomes = join_all(jobs.iter().map(|job| self.archive(&status, job))).await;
-        let mut schedule = self.schedule();
+        let mut schedule = self.schedule.lock();
         for (job, outcome) in jobs.iter().zip(&outcomes) {
             schedule.record(job, outcome.as_ref().err().map(Failure::to_string), clock.now());
             let job = job.id();
@@ -137,17 +145,13 @@ impl Archiver {
     async fn archive(&self, raft: &RaftStatus, job: &Job) -> Result<(), Failure> {
         agreement::check_location(&self.state(), raft.node, &*self.parts.blobs)
             .map_err(BucketError::Settings)?;
-        let is_repeat = !raft.is_leader || self.schedule().was_tried(job);
+        let is_repeat = !raft.is_leader || self.schedule.lock().was_tried(job);
         self.write(job, is_repeat).await?;
         let mark = SetArchive { job: job.id(), archive: Archive::Archived };
         (self.parts.propose)(Command::SetArchiveOf(mark, job.accepted)).await.map_err(Failure::Mark)
     }
 
     fn state(&self) -> State {
-        self.parts.view.borrow().state.clone()
-    }
-
-    fn schedule(&self) -> MutexGuard<'_, Schedule> {
-        self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
+        self.view.state()
     }
 }

@@ -32,6 +32,7 @@ use atelier_artifacts::models::Models;
 use atelier_ports::backups::{BucketBackupService, Notices, Standing, StoredBackup};
 use atelier_ports::blobs::{BlobError, BlobStore};
 use atelier_ports::lineage::{base_of, generation_of};
+use atelier_ports::view::ViewHandle;
 use atelier_state::{NodeId, State};
 use futures_util::future::BoxFuture;
 use layout::{BACKUPS, Catalog, describe};
@@ -108,6 +109,7 @@ pub struct BucketParts {
 /// One node's part in the cluster's backups to a bucket.
 pub struct BucketBackups {
     parts: BackupParts,
+    view: ViewHandle,
     store: Arc<dyn BlobStore>,
     models: Option<Arc<Models>>,
     report: Box<dyn Fn(&Standing) + Send + Sync>,
@@ -131,6 +133,7 @@ impl BucketBackups {
         let requests = watch::Sender::new(Requests::new(parts.clock.wall_ms()));
         let (standing, notices) = Default::default();
         BucketBackups {
+            view: parts.view.clone().into(),
             parts,
             store,
             models,
@@ -168,7 +171,7 @@ impl BucketBackups {
     }
 
     fn owner(&self) -> Option<Owner> {
-        Owner::of(&self.parts.view.borrow().state)
+        Owner::of(&self.view.state())
     }
 
     fn lacks_model(&self, state: &State) -> bool {
@@ -176,7 +179,7 @@ impl BucketBackups {
     }
 
     fn awaits_model(&self) -> bool {
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.view.state();
         self.lacks_model(&state)
     }
 
@@ -210,8 +213,8 @@ impl BucketBackups {
 
     /// Makes a backup, applies the retention, and updates `catalog`.
     async fn make(&self, catalog: &mut Catalog, full: bool) -> Result<StoredBackup, BucketError> {
-        let BackupParts { view, clock, artifacts, .. } = &self.parts;
-        Owner::wait(view, &**clock).await.map_err(BucketError::Settings)?;
+        let BackupParts { clock, artifacts, .. } = &self.parts;
+        Owner::wait(&self.view, &**clock).await.map_err(BucketError::Settings)?;
         let deadline = clock.now() + MODEL_WAIT_MAX;
         while self.awaits_model() && clock.now() < deadline {
             clock.sleep(MODEL_POLL).await;
@@ -305,11 +308,8 @@ impl BucketBackupService for BucketBackups {
     fn wait(&self, ticket: u64) -> BoxFuture<'_, Result<Option<StoredBackup>, String>> {
         Box::pin(async move {
             let mut requests = self.requests.subscribe();
-            tokio::select! {
-                biased;
-                _ = requests.wait_for(|requests| requests.outcome(ticket) != Ok(None)) => {}
-                () = self.parts.clock.sleep(WAIT_MAX) => {}
-            }
+            let ended = requests.wait_for(|requests| requests.outcome(ticket) != Ok(None));
+            self.parts.clock.timeout(WAIT_MAX, ended).await;
             self.requests.borrow().outcome(ticket)
         })
     }

@@ -46,16 +46,17 @@ use atelier_artifacts::models::{Models, bucket as models};
 use atelier_ports::backups::{BackupService, Made, Notices, Standing};
 use atelier_ports::mount::Mount;
 use atelier_ports::tasks;
-use atelier_ports::view::View;
+use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, RaftStatus};
 use atelier_state::State;
 use directory::Place;
 use futures_util::future::BoxFuture;
 use owner::Owner;
+use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -127,6 +128,7 @@ pub struct BackupParts {
 /// The backups of one peer.
 pub struct Backups {
     parts: BackupParts,
+    view: ViewHandle,
     settings: BackupSettings,
     /// The cluster's name with its lineage.
     cluster: String,
@@ -150,7 +152,18 @@ impl Backups {
         let (asks, asked) = mpsc::channel(ASKS_MAX);
         let asked = Mutex::new(Some(asked));
         let (standing, notices, mount) = Default::default();
-        Backups { parts, settings, cluster, asks, asked, standing, notices, models: None, mount }
+        Backups {
+            view: parts.view.clone().into(),
+            parts,
+            settings,
+            cluster,
+            asks,
+            asked,
+            standing,
+            notices,
+            models: None,
+            mount,
+        }
     }
 
     /// Includes the LoRAs in the backups.
@@ -165,7 +178,7 @@ impl Backups {
 
     /// Makes backups when they are due or asked for, until `shutdown`. It is called once.
     pub async fn run(self: Arc<Self>, shutdown: CancellationToken) {
-        let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let asked = self.asked.lock().take();
         let asked = asked.expect("one task makes backups");
         tokio::select! {
             biased;
@@ -211,7 +224,7 @@ impl Backups {
 
     /// Notes the newest backup, or why there is no newer one.
     fn note(&self, newest: io::Result<Standing>) {
-        let mut standing = self.standing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut standing = self.standing.lock();
         match newest {
             Ok(newest) => *standing = newest,
             Err(error) => {
@@ -240,14 +253,14 @@ impl Backups {
         read: fn(&Path, Owner) -> io::Result<T>,
     ) -> io::Result<T> {
         let folder = self.folder().await?;
-        match Owner::wait(&self.parts.view, &*self.parts.clock).await {
+        match Owner::wait(&self.view, &*self.parts.clock).await {
             Ok(owner) => blocking(move || read(&folder, owner)).await,
             Err(_) => Ok(none),
         }
     }
 
     async fn look_for_other_clusters(&self) {
-        let owner = Owner::of(&self.parts.view.borrow().state);
+        let owner = Owner::of(&self.view.state());
         let is_known = owner.is_some() || self.parts.status.borrow().follows_closely();
         if !is_known || self.folder().await.is_err() {
             return;
@@ -263,8 +276,7 @@ impl Backups {
     /// Makes a backup, and drops what is not kept.
     async fn make(&self) -> io::Result<Made> {
         let folder = self.folder().await?;
-        let owner =
-            Owner::wait(&self.parts.view, &*self.parts.clock).await.map_err(io::Error::other)?;
+        let owner = Owner::wait(&self.view, &*self.parts.clock).await.map_err(io::Error::other)?;
         let pin = self.parts.artifacts.pin().await;
         let (state, pictures) = (pin.state().clone(), pin.images().clone());
         let open = move || {
@@ -317,7 +329,7 @@ impl BackupService for Backups {
     }
 
     fn standing(&self) -> (Standing, bool) {
-        let standing = self.standing.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let standing = self.standing.lock().clone();
         let late = match standing.newest_ms {
             // The first comes soon after the start.
             0 => self.parts.clock.now() > RETRY,

@@ -7,14 +7,13 @@ use crate::BucketError;
 use atelier_ports::Clock;
 use atelier_ports::backups::StoredBackup;
 use atelier_ports::lineage::{base_of, generation_of};
-use atelier_ports::view::View;
+use atelier_ports::view::ViewHandle;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::{State, features};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use time::OffsetDateTime;
-use tokio::sync::watch;
 
 /// How long a backup waits for a new cluster to get its id.
 const ID_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -38,19 +37,13 @@ impl Owner {
     }
 
     /// Returns the owner of the applied state, once there is one.
-    pub(crate) async fn wait(
-        view: &watch::Receiver<View>,
-        clock: &dyn Clock,
-    ) -> Result<Owner, String> {
+    pub(crate) async fn wait(view: &ViewHandle, clock: &dyn Clock) -> Result<Owner, String> {
         let mut view = view.clone();
-        tokio::select! {
-            biased;
-            _ = view.wait_for(|view| Owner::of(&view.state).is_some()) => {}
-            () = clock.sleep(ID_WAIT_MAX) => {}
-        }
+        clock.timeout(ID_WAIT_MAX, view.until(|view| Owner::of(&view.state).is_some())).await;
+
         let why = "the cluster is new, and gets its id only when every member has started; start \
                    the missing members, or remove them";
-        Owner::of(&view.borrow().state).ok_or_else(|| why.to_owned())
+        Owner::of(&view.state()).ok_or_else(|| why.to_owned())
     }
 
     /// Whether it made a backup that records this id, or 0 for none, and ends at this entry.

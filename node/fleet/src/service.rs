@@ -34,15 +34,16 @@ use atelier_cluster::liveness::LivenessTable;
 use atelier_cluster::progress::ProgressBoard;
 use atelier_cluster::proposer::Proposer;
 use atelier_cluster::worker::Assignment;
-use atelier_ports::view::View;
+use atelier_ports::view::ViewHandle;
 use atelier_ports::{Clock, Entropy, Log, RaftStatus};
 use atelier_proto::peer::v1 as pb;
 use atelier_state::{FencingToken, JobId, LogIndex, NodeId, State};
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use session::Session;
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -107,7 +108,7 @@ pub struct WorkerService(Arc<Service>);
 
 struct Service {
     parts: ServiceParts,
-    view: watch::Receiver<View>,
+    view: ViewHandle,
     status: watch::Receiver<RaftStatus>,
     catch_up: catch_up::CatchUp,
     capacity: capacity::Capacity,
@@ -156,7 +157,7 @@ impl WorkerService {
     /// Creates the service.
     pub fn new(parts: ServiceParts) -> WorkerService {
         WorkerService(Arc::new(Service {
-            view: parts.log.view(),
+            view: parts.log.view_handle(),
             status: parts.log.status(),
             catch_up: catch_up::CatchUp::default(),
             capacity: capacity::Capacity::new(),
@@ -178,7 +179,7 @@ impl WorkerService {
 
 impl Service {
     fn state(&self) -> State {
-        self.view.borrow().state.clone()
+        self.view.state()
     }
 
     /// Lists the members that serve workers.
@@ -200,8 +201,4 @@ fn lease_from_wire(lease: &pb::RunningLease) -> Result<LeaseKey, Status> {
 
 fn invalid(error: impl Display) -> Status {
     Status::invalid_argument(error.to_string())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -159,11 +159,9 @@ impl HttpRequest {
             let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return Err(Problem::new(status, "unsupported_encoding", text));
         }
-        let read = tokio::select! {
-            read = gather(http, call.open.as_ref(), body, bytes_max) => read,
-            () = http.gateway.clock().sleep(BODY_MAX) => {
-                return Err(late(messages::body_timeout(BODY_MAX.as_secs())));
-            }
+        let read = gather(http, call.open.as_ref(), body, bytes_max);
+        let Some(read) = http.gateway.clock().timeout(BODY_MAX, read).await else {
+            return Err(late(messages::body_timeout(BODY_MAX.as_secs())));
         };
         let (body, room) = read?;
         if crate::large_request::must_yield(body.len() as u64) {
@@ -295,12 +293,8 @@ async fn gather(
     let mut room: Option<Share> = None;
     let mut sending = [open.map(|open| http.sender(&http.slow, &open.place, open)), None];
     loop {
-        let frame = tokio::select! {
-            frame = frames.next() => frame,
-            () = http.gateway.clock().sleep(SILENCE_MAX) => {
-                let (got, silence) = (bytes.len(), SILENCE_MAX.as_secs());
-                return Err(late(messages::body_stalled(silence, got)));
-            }
+        let Some(frame) = http.gateway.clock().timeout(SILENCE_MAX, frames.next()).await else {
+            return Err(late(messages::body_stalled(SILENCE_MAX.as_secs(), bytes.len())));
         };
         let Some(frame) = frame else { return Ok((bytes.freeze(), room)) };
         let frame = frame.map_err(|error| {

@@ -2,8 +2,10 @@
 //!
 //! Whoever reads takes a copy and holds no lock that `apply` would wait for; a clone of the state costs O(1).
 
+use atelier_state::auth::Auth;
 use atelier_state::{LogIndex, NodeId, State};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::sync::watch::error::RecvError;
 
@@ -46,6 +48,12 @@ impl ViewHandle {
     #[must_use]
     pub fn state(&self) -> State {
         self.receiver.borrow().state.clone()
+    }
+
+    /// Returns the newest access policy. Every request reads it, so the state is not cloned.
+    #[must_use]
+    pub fn auth(&self) -> Arc<Auth> {
+        self.receiver.borrow().state.auth().clone()
     }
 
     /// Returns the index of the last applied entry.
@@ -121,7 +129,7 @@ mod tests {
             assert!(other.applied() > view.applied);
             view.applied == LogIndex(2)
         });
-        assert_eq!(found.await.unwrap().applied, LogIndex(2));
+        assert_eq!(found.await.expect("it is published").applied, LogIndex(2));
 
         drop(publisher);
         assert!(handle.reached(LogIndex(3)).await.is_ok());

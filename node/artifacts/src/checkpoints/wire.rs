@@ -2,25 +2,12 @@
 
 use super::message::{self, CheckpointError};
 use super::{Checkpoint, Checkpoints};
-use atelier_ports::{DialError, Purpose};
+use crate::wire::CallError;
+use atelier_ports::Purpose;
 use atelier_proto::peer::v1 as pb;
 use atelier_state::job::JobId;
 use bytes::Bytes;
 use std::time::Duration;
-use tonic::Status;
-
-/// Why a peer could not be asked, or what it answered.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum CallError {
-    #[error(transparent)]
-    Dial(#[from] DialError),
-    #[error("{:?}: {}", .0.code(), .0.message())]
-    Status(#[from] Box<Status>),
-    #[error("no answer within {0:?}")]
-    Late(Duration),
-    #[error(transparent)]
-    Message(#[from] CheckpointError),
-}
 
 impl Checkpoints {
     /// Makes the message of a checkpoint.
@@ -46,13 +33,10 @@ impl Checkpoints {
         let within = self.patience(checkpoint.latents.len());
         let cluster = self.settings.cluster.clone();
         let request = pb::PutCheckpointRequest { cluster, checkpoint: Some(checkpoint) };
-        tokio::select! {
-            biased;
-            reply = peer.put_checkpoint(request) => {
-                reply.map(drop).map_err(|status| Box::new(status).into())
-            }
-            () = self.parts.clock.sleep(within) => Err(CallError::Late(within)),
-        }
+
+        let reply = self.parts.clock.timeout(within, peer.put_checkpoint(request)).await;
+        reply.ok_or(CallError::Late(within))?.map_err(Box::new)?;
+        Ok(())
     }
 
     /// Asks one peer for its checkpoint of a job; whoever calls bounds the time.

@@ -6,15 +6,16 @@
 
 use super::service::DIGESTS_MAX;
 use super::{Care, Owner, needs};
-use crate::models::{blocking, lock};
+use crate::models::blocking;
 use crate::{Artifacts, FetchError};
 use atelier_proto::peer::v1::FindArtifactsRequest;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::{Digest, LogIndex, NodeId, State};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use tonic::Code;
 
 /// How often a member is asked before collection goes on without its answer.
@@ -57,7 +58,7 @@ impl Pin<'_> {
 
     /// Lets an image be collected, once the backup has it.
     pub fn release(&self, image: Digest) {
-        lock(&self.pinned).remove(&image);
+        self.pinned.lock().remove(&image);
     }
 }
 
@@ -118,14 +119,12 @@ impl Artifacts {
     }
 
     pub(super) async fn pinned_here(&self, digests: &[Digest], index: LogIndex) -> Vec<bool> {
-        let mut view = self.parts.view.clone();
-        tokio::select! {
-            biased;
-            _ = view.wait_for(|view| view.state.applied() >= index) => {}
-            // A node that is this far behind starts no scheduled backup.
-            () = self.parts.clock.sleep(self.settings.call / 2) => {}
-        }
+        let mut view = self.view.clone();
+        let caught_up = view.until(|view| view.state.applied() >= index);
+        // A node that is this far behind starts no scheduled backup.
+        self.parts.clock.timeout(self.settings.call / 2, caught_up).await;
+
         let pins: Vec<_> = self.pins.lock().await.iter().filter_map(Weak::upgrade).collect();
-        digests.iter().map(|digest| pins.iter().any(|pin| lock(pin).contains(digest))).collect()
+        digests.iter().map(|digest| pins.iter().any(|pin| pin.lock().contains(digest))).collect()
     }
 }

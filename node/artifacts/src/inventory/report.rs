@@ -3,7 +3,6 @@
 use super::{Care, NAMES_MAX, Owner};
 use crate::Artifacts;
 use crate::copies::Goal;
-use crate::models::lock;
 use atelier_state::NodeId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,7 +104,7 @@ impl Artifacts {
 
     /// Returns the leader's latest report; `None` on other nodes.
     pub fn last_report(&self) -> Option<Arc<Report>> {
-        lock(&self.last_report).clone().filter(|_| self.parts.status.borrow().is_leader)
+        self.last_report.lock().clone().filter(|_| self.parts.status.borrow().is_leader)
     }
 
     /// Keeps [`Artifacts::last_report`] up to date. Never returns.
@@ -116,7 +115,7 @@ impl Artifacts {
             let status = self.parts.status.borrow().clone();
             let now = status.is_leader.then(|| (self.goal(&status), self.unresponsive()));
             if now.is_none() {
-                (*lock(&self.last_report), seen) = (None, None);
+                (*self.last_report.lock(), seen) = (None, None);
             } else if (now != seen || clock.now() >= due) && status.follows_closely() {
                 let begun = clock.now();
                 let report = self.report(Scope::All, None, Duration::MAX).await;
@@ -124,7 +123,7 @@ impl Artifacts {
                 let is_safe = report.short + report.missing == 0;
                 due = clock.now()
                     + if is_safe { soon.max(self.settings.collect_every) } else { soon };
-                (*lock(&self.last_report), seen) = (Some(Arc::new(report)), now);
+                (*self.last_report.lock(), seen) = (Some(Arc::new(report)), now);
             }
         }
     }

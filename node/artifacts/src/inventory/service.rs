@@ -77,11 +77,8 @@ impl Artifacts {
             let mut peer = peer.map_err(|error| Status::unavailable(error.to_string()))?;
             Ok(peer.find_artifacts(request).await?.into_inner())
         };
-        tokio::select! {
-            biased;
-            reply = call => reply,
-            () = self.parts.clock.sleep(timeout) => Err(Status::deadline_exceeded("no response")),
-        }
+        let reply = self.parts.clock.timeout(timeout, call).await;
+        reply.ok_or_else(|| Status::deadline_exceeded("no response"))?
     }
 
     async fn answer(&self, request: FindArtifactsRequest) -> Result<FindArtifactsReply, Status> {

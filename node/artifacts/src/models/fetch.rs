@@ -128,8 +128,7 @@ impl Models {
         for verify in [false, true] {
             let (peer, rate) = match source {
                 Source::Peer(peer) => {
-                    let view = self.parts.view.borrow();
-                    (Some(peer.node.0), view.state.settings().models_transfer_mb_per_s())
+                    (Some(peer.node.0), self.view.state().settings().models_transfer_mb_per_s())
                 }
                 Source::Origin(origin) => (None, origin.mb_per_s()),
             };

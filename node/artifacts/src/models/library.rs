@@ -1,15 +1,17 @@
 //! This node's `loras/` folder: where it is, what is in it, and the digests of its files.
 
+use super::blocking;
 use super::hashing::{Hashed, Reader, STAT_TIMEOUT, hash_file};
-use super::{blocking, lock};
 use atelier_engine::model_files::{ModelFile, ModelFiles};
+use atelier_files::atomic::{self, Durability};
 use atelier_ports::Clock;
 use atelier_ports::mount::Mount;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -77,7 +79,7 @@ impl Library {
     /// Sets and remembers the folder that contains `loras/`.
     pub(super) async fn set_root(self: &Arc<Self>, root: PathBuf) {
         let (this, guard) = (self.clone(), self.listing.clone().lock_owned().await);
-        if root.as_os_str().is_empty() || lock(&self.cache).root.as_ref() == Some(&root) {
+        if root.as_os_str().is_empty() || self.cache.lock().root.as_ref() == Some(&root) {
             return;
         }
         blocking(move || {
@@ -85,7 +87,7 @@ impl Library {
             if let Err(error) = this.save_root(&root) {
                 tracing::warn!(%error, "cannot record the location of the LoRA folder");
             }
-            *lock(&this.cache) = Cache { root: Some(root), listing: None };
+            *this.cache.lock() = Cache { root: Some(root), listing: None };
         })
         .await;
     }
@@ -93,9 +95,7 @@ impl Library {
     fn save_root(&self, root: &Path) -> io::Result<()> {
         self.root_file.parent().map_or(Ok(()), fs::create_dir_all)?;
         let paths = [&self.configured, root].map(|path| path.as_os_str().as_bytes());
-        let temporary = self.root_file.with_extension("new");
-        fs::write(&temporary, paths.join(&0))?;
-        fs::rename(temporary, &self.root_file)
+        atomic::write(&self.root_file, &paths.join(&0), atomic::ORDINARY, Durability::Unsynced)
     }
 
     /// Finds the root before an engine has reported it.
@@ -112,7 +112,7 @@ impl Library {
     /// Lists the folder. If that takes long, returns the last listing; the new one is still cached.
     pub(super) async fn listing(self: &Arc<Self>, refresh: bool) -> Listing {
         let (this, guard) = (self.clone(), self.listing.clone().lock_owned().await);
-        let Cache { root, listing: last } = lock(&self.cache).clone();
+        let Cache { root, listing: last } = self.cache.lock().clone();
         match &last {
             Some((at, listing)) if !refresh && self.clock.now() < *at + LISTING_KEPT => {
                 return listing.clone();
@@ -133,8 +133,8 @@ impl Library {
         let listing = Arc::new(found.map(|root| list(&root)).unwrap_or_default());
         let paths: BTreeSet<_> =
             listing.values().flat_map(Entry::files).map(|file| &file.path).collect();
-        lock(&self.hashed).retain(|path, _| paths.contains(path));
-        let mut cache = lock(&self.cache);
+        self.hashed.lock().retain(|path, _| paths.contains(path));
+        let mut cache = self.cache.lock();
         if cache.root == root {
             cache.listing = Some((self.clock.now(), listing.clone()));
         }
@@ -153,7 +153,7 @@ impl Library {
             let _guard = guard;
             let hashed =
                 this.cached_hash(&path).map_or_else(|| hash_file(&this.reader(&path)), Ok)?;
-            lock(&this.hashed).insert(path, hashed.clone());
+            this.hashed.lock().insert(path, hashed.clone());
             Ok(hashed)
         })
         .await
@@ -161,11 +161,11 @@ impl Library {
 
     fn cached_hash(&self, path: &Path) -> Option<Hashed> {
         let stamp = self.reader(path).stamp().ok()?;
-        lock(&self.hashed).get(path).filter(|hashed| hashed.stamp == stamp).cloned()
+        self.hashed.lock().get(path).filter(|hashed| hashed.stamp == stamp).cloned()
     }
 
     pub(super) fn forget_hash(&self, path: &Path) {
-        lock(&self.hashed).remove(path);
+        self.hashed.lock().remove(path);
     }
 }
 

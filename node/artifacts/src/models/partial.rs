@@ -2,19 +2,21 @@
 //!
 //! Which pieces have arrived is kept in memory only; after a restart, hashing finds them again.
 
+use super::blocking;
 use super::hashing::{is_piece, read_range};
-use super::store::{BLOBS, Store, remove};
-use super::{blocking, lock};
+use super::store::{Store, remove};
 use atelier_engine::model_files::FileStamp;
+use atelier_files::atomic::{self, Durability};
 use atelier_proto::pieces;
 use atelier_state::job::Digest;
 use atelier_state::registry::Blob;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// Pieces between two flushes (32 MiB), so that Raft's fsync never waits behind gigabytes.
 pub(super) const FLUSH_PIECES: usize = 8;
@@ -39,12 +41,12 @@ pub(super) enum PieceError {
 
 impl Partial {
     pub(super) fn missing(&self) -> Vec<u32> {
-        lock(&self.missing).iter().copied().collect()
+        self.missing.lock().iter().copied().collect()
     }
 
     /// Returns about how many bytes have arrived.
     pub(super) fn bytes(&self) -> u64 {
-        self.blob.bytes.saturating_sub(lock(&self.missing).len() as u64 * pieces::PIECE_BYTES)
+        self.blob.bytes.saturating_sub(self.missing.lock().len() as u64 * pieces::PIECE_BYTES)
     }
 }
 
@@ -71,7 +73,7 @@ impl Store {
         if let Some(partial) = known {
             return Ok(partial);
         }
-        lock(&self.partials).remove(&blob.digest);
+        self.partials.lock().remove(&blob.digest);
         let missing = find_missing(&file, blob, &outline)?;
         let is_complete = missing.is_empty();
         let partial = Arc::new(Partial { blob, outline, missing: Mutex::new(missing) });
@@ -79,7 +81,7 @@ impl Store {
             self.complete(&partial, &file)?;
             return Ok(partial);
         }
-        let mut partials = lock(&self.partials);
+        let mut partials = self.partials.lock();
         if partials.len() >= PARTIALS_MAX {
             partials.pop_first();
         }
@@ -88,7 +90,7 @@ impl Store {
     }
 
     pub(super) fn partial(&self, digest: Digest) -> Option<Arc<Partial>> {
-        lock(&self.partials).get(&digest).cloned()
+        self.partials.lock().get(&digest).cloned()
     }
 
     /// Checks and writes a piece. The last one moves the file into `blobs/`.
@@ -116,7 +118,7 @@ impl Store {
         if !self.partial(digest).is_some_and(|current| Arc::ptr_eq(&current, partial)) {
             return if self.check(partial.blob) { Ok(()) } else { Err(PieceError::Abandoned) };
         }
-        if !lock(&partial.missing).contains(&piece) {
+        if !partial.missing.lock().contains(&piece) {
             return Ok(());
         }
         let file = File::options().write(true).open(self.partial_path(digest));
@@ -139,14 +141,14 @@ impl Store {
         data: &[u8],
     ) -> io::Result<()> {
         file.write_all_at(data, pieces::range(partial.blob.bytes, piece).start)?;
-        let left = lock(&partial.missing).len() - 1;
+        let left = partial.missing.lock().len() - 1;
         match left {
             0 => self.complete(partial, file)?,
             _ if left.is_multiple_of(FLUSH_PIECES) => file.sync_data()?,
             _ => {}
         }
         release_cache(file);
-        lock(&partial.missing).remove(&piece);
+        partial.missing.lock().remove(&piece);
         Ok(())
     }
 
@@ -154,18 +156,18 @@ impl Store {
         let blob = partial.blob;
         // An earlier upload may have declared a greater length.
         file.set_len(blob.bytes)?;
-        file.sync_all()?;
         // Replaces a link, not its target.
-        fs::rename(self.partial_path(blob.digest), self.blob_path(blob.digest))?;
-        File::open(self.directory.join(BLOBS))?.sync_all()?;
+        let path = self.blob_path(blob.digest);
+        atomic::rename(file, &self.partial_path(blob.digest), &path, Durability::Full)?;
+
         self.record(blob, FileStamp::of(&file.metadata()?).modified_ns, &partial.outline)?;
-        lock(&self.partials).remove(&blob.digest);
+        self.partials.lock().remove(&blob.digest);
         Ok(())
     }
 
     /// Deletes a partial file.
     pub(super) fn abandon(&self, digest: Digest) -> io::Result<()> {
-        lock(&self.partials).remove(&digest);
+        self.partials.lock().remove(&digest);
         remove(&self.partial_path(digest))
     }
 }

@@ -25,7 +25,7 @@ impl Models {
     /// starts after its own id, which spreads the load.
     pub(super) fn peers(&self) -> Vec<Peer> {
         let (own, addresses) = (self.own_id(), self.parts.status.borrow().addresses.clone());
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.view.state();
         let connect = |(node, address): (NodeId, String)| {
             Some(Peer { node, files: self.parts.lines.files(&address).ok()? })
         };
@@ -46,12 +46,7 @@ impl Models {
         timeout: Duration,
         request: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Status> {
-        tokio::select! {
-            biased;
-            response = request => response.map(Response::into_inner),
-            () = self.parts.clock.sleep(timeout) => {
-                Err(Status::deadline_exceeded(format!("no response within {timeout:?}")))
-            }
-        }
+        let late = || Status::deadline_exceeded(format!("no response within {timeout:?}"));
+        self.parts.clock.timeout(timeout, request).await.ok_or_else(late)?.map(Response::into_inner)
     }
 }

@@ -1,12 +1,12 @@
 //! Reports how far a node's fetches are.
 
+use super::Models;
 use super::peers::QUERY_TIMEOUT;
-use super::{Models, lock};
 use atelier_proto::peer::v1::GetTransferRequest;
 use atelier_state::registry::Blob;
 use atelier_state::roster::NodeId;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 
 /// The files of all fetches in progress.
 #[derive(Default)]
@@ -42,17 +42,17 @@ impl Models {
 
 impl Progress {
     pub(super) fn track<'a>(&'a self, blobs: &'a BTreeSet<Blob>) -> Tracked<'a> {
-        let mut files = lock(&self.0);
+        let mut files = self.0.lock();
         blobs.iter().for_each(|blob| files.entry(*blob).or_default().fetches += 1);
         Tracked { progress: self, blobs }
     }
 
     pub(super) fn set(&self, blob: Blob, bytes: u64) {
-        lock(&self.0).entry(blob).and_modify(|file| file.bytes = bytes);
+        self.0.lock().entry(blob).and_modify(|file| file.bytes = bytes);
     }
 
     pub(super) fn totals(&self) -> (u64, u64) {
-        lock(&self.0).iter().fold((0, 0), |(bytes, total), (blob, file)| {
+        self.0.lock().iter().fold((0, 0), |(bytes, total), (blob, file)| {
             (bytes.saturating_add(file.bytes), total.saturating_add(blob.bytes))
         })
     }
@@ -60,7 +60,7 @@ impl Progress {
 
 impl Drop for Tracked<'_> {
     fn drop(&mut self) {
-        lock(&self.progress.0).retain(|blob, file| {
+        self.progress.0.lock().retain(|blob, file| {
             file.fetches -= usize::from(self.blobs.contains(blob));
             file.fetches > 0
         });

@@ -2,7 +2,7 @@
 //! site does not lose them.
 
 use super::service::blob_to_wire;
-use super::{Models, lock, unavailable};
+use super::{Models, unavailable};
 use crate::copies::Goal;
 use crate::peers::Candidate;
 use atelier_ports::model_store::ModelStoreError;
@@ -57,21 +57,19 @@ impl Models {
             let (is_safe, now) = (self.copy_new(&blobs).await, self.parts.clock.now());
             // A missing copy is tried again soon. A slow failure lets the waiting callers pass first.
             let until = now + if is_safe { REMEMBERED } else { WAIT.min(now - begun) };
-            lock(&self.replicated).extend(blobs.iter().map(|blob| (*blob, until)));
+            self.replicated.lock().extend(blobs.iter().map(|blob| (*blob, until)));
         });
-        tokio::select! {
-            biased;
-            () = &mut copy => drop(done.send(Ok(()))),
-            () = self.parts.clock.sleep(WAIT) => {
-                let text = "the files are still being copied to another node; retry";
-                let _ = done.send(Err(unavailable(text.to_owned())));
-                copy.await;
-            }
+        if self.parts.clock.timeout(WAIT, &mut copy).await.is_some() {
+            let _ = done.send(Ok(()));
+        } else {
+            let text = "the files are still being copied to another node; retry";
+            let _ = done.send(Err(unavailable(text.to_owned())));
+            copy.await;
         }
     }
 
     fn were_replicated(&self, blobs: &BTreeSet<Blob>) -> bool {
-        let (now, mut replicated) = (self.parts.clock.now(), lock(&self.replicated));
+        let (now, mut replicated) = (self.parts.clock.now(), self.replicated.lock());
         replicated.retain(|_, until| now < *until);
         blobs.iter().all(|blob| replicated.contains_key(blob))
     }
@@ -79,7 +77,7 @@ impl Models {
     /// Returns whether the files have all the copies that they need.
     async fn copy_new(&self, blobs: &BTreeSet<Blob>) -> bool {
         let status = self.parts.status.borrow().clone();
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.view.state();
         let mut goal = Goal::new(COPIES, &status, &state);
         if atelier_state::mutants::FeatureBug::LoraCopyInSameRegion.is_on() {
             goal.regions.clear();
@@ -102,7 +100,7 @@ impl Models {
         let bytes: u64 = blobs.iter().map(|blob| blob.bytes).sum();
         let timeout = COPY_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_S_MIN);
         // Two statements: `peers` borrows the view too, and nested borrows can deadlock.
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.view.state();
         let mut peers = self.peers();
         peers.retain(|peer| {
             !goal.excluded.contains(&peer.node)

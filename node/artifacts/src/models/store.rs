@@ -3,14 +3,15 @@
 use super::hashing::Reader;
 use super::locks::Locks;
 use super::partial::Partial;
-use super::{blocking, disk_error, lock};
+use super::{blocking, disk_error};
 use atelier_ports::Clock;
 use atelier_ports::model_store::ModelStoreError;
 use atelier_ports::mount::Mount;
 use atelier_state::job::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
@@ -41,7 +42,7 @@ impl Store {
     }
 
     pub(super) fn uploading(&self) -> MutexGuard<'_, BTreeSet<Digest>> {
-        lock(&self.uploading)
+        self.uploading.lock()
     }
 
     /// Returns a reader of a complete file, which does not hang with a borrowed one.

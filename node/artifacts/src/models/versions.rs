@@ -1,6 +1,5 @@
 //! The directories from which engines load stored versions.
 
-use super::lock;
 use super::store::{Store, VERSIONS};
 use atelier_state::job::Digest;
 use atelier_state::registry::Manifest;
@@ -12,7 +11,7 @@ impl Store {
     /// Makes a directory with exactly the manifest's paths. A correct one is left untouched,
     /// because an engine may be reading it.
     pub(super) fn link_version(&self, manifest: &Manifest) -> io::Result<PathBuf> {
-        let _guard = lock(&self.versions);
+        let _guard = self.versions.lock();
         let directory = self.directory.join(VERSIONS).join(manifest.id().to_string());
         let files = manifest.files().iter();
         let links: BTreeMap<_, _> =
@@ -32,7 +31,7 @@ impl Store {
 
     /// Deletes the directories that lack a file which will not be fetched again.
     pub(super) fn collect_versions(&self, wanted: &BTreeSet<Digest>) -> io::Result<()> {
-        let _guard = lock(&self.versions);
+        let _guard = self.versions.lock();
         let is_gone = |target: &PathBuf| {
             let digest = target.file_name().and_then(|name| name.to_str()?.parse().ok());
             digest.is_some_and(|digest| !wanted.contains(&digest) && self.is_absent(digest))

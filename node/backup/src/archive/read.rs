@@ -77,7 +77,7 @@ impl ArchiveService for Archiver {
     }
 
     fn failure(&self) -> Option<String> {
-        self.schedule().failure()
+        self.schedule.lock().failure()
     }
 }
 
@@ -114,14 +114,14 @@ impl Archiver {
         call: impl Future<Output = Result<T, BlobError>>,
         timeout: Duration,
     ) -> Result<T, ArchiveError> {
-        let read = tokio::select! {
-            biased;
-            read = call => read.map_err(|error| {
+        let cause = match self.parts.clock.timeout(timeout, call).await {
+            Some(Ok(read)) => return Ok(read),
+            Some(Err(error)) => {
                 tracing::debug!(%error, "cannot read the archive");
                 error.cause
-            }),
-            () = self.parts.clock.sleep(timeout) => Err(BlobFault::Unreachable),
+            }
+            None => BlobFault::Unreachable,
         };
-        read.map_err(|cause| ArchiveError::Unavailable(cause.to_string()))
+        Err(ArchiveError::Unavailable(cause.to_string()))
     }
 }

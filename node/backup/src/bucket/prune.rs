@@ -38,7 +38,7 @@ impl BucketBackups {
             oldest_kept.is_some_and(|kept| week.precedes(kept))
                 || !is_finished && week.precedes(&newest.week)
         };
-        let state = self.parts.view.borrow().state.clone();
+        let state = self.view.state();
         let mut unwanted: Vec<&Week> = catalog.weeks.iter().filter(is_unwanted).collect();
         unwanted.retain(|week| !catalog.may_have_old_writer(week, &state));
         if unwanted.is_empty() {

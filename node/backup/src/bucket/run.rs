@@ -55,11 +55,7 @@ impl BucketBackups {
             let may_start = progress.catalog.newest().is_some()
                 || clock.now() >= settled && (!self.awaits_model() || clock.now() >= FIRST_MAX / 2);
             self.tick(&mut progress, may_start).await;
-            tokio::select! {
-                biased;
-                _ = requests.changed() => {}
-                () = clock.sleep(TICK) => {}
-            }
+            clock.timeout(TICK, requests.changed()).await;
         }
     }
 

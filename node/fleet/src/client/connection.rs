@@ -1,15 +1,15 @@
 //! The connections to one permanent node, and the credentials on their requests.
 
-use super::remote::lock;
 use super::{Credential, WorkerEnd, WorkerParts};
 use atelier_net::channel_pool::MESSAGE_BYTES_MAX;
 use atelier_ports::{Clock, Dial, Line, Purpose};
 use atelier_proto::credentials::{NODE_CREDENTIAL, node_credential};
 use atelier_proto::metadata::{WORKER, WORKER_KEY};
 use atelier_proto::peer::v1::workers_client::WorkersClient;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
@@ -79,7 +79,7 @@ impl Interceptor for Dialer {
 
 impl Connection {
     pub(super) fn client(&self, purpose: Purpose) -> Result<Client, Status> {
-        let (now, mut lines) = (self.dialer.clock.now(), lock(&self.lines));
+        let (now, mut lines) = (self.dialer.clock.now(), self.lines.lock());
         // Heartbeats keep the control connection in use.
         let is_fresh = |(_, used): &(Line, Duration)| {
             purpose == Purpose::Control || now.saturating_sub(*used) < IDLE_MAX
@@ -101,7 +101,7 @@ impl Connection {
     pub(super) fn prepare_retry(&self, purpose: Purpose, status: &Status, failures: u32) {
         let is_due = failures.is_multiple_of(3) && status.code() != Code::ResourceExhausted;
         if is_due || status.code() == Code::DeadlineExceeded {
-            lock(&self.lines).remove(&purpose);
+            self.lines.lock().remove(&purpose);
         }
     }
 }
@@ -118,13 +118,8 @@ pub(super) async fn within<T>(
     timeout: Duration,
     request: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    tokio::select! {
-        biased;
-        result = request => result,
-        () = clock.sleep(timeout) => {
-            Err(Status::deadline_exceeded(format!("no response within {} s", timeout.as_secs())))
-        }
-    }
+    let late = || Status::deadline_exceeded(format!("no response within {} s", timeout.as_secs()));
+    clock.timeout(timeout, request).await.ok_or_else(late)?
 }
 
 /// Walks the errors below a status. One that a node has sent has none.

@@ -1,7 +1,7 @@
 //! An ephemeral worker's implementation of the worker loop's ports.
 
 use super::connection::{Client, within};
-use super::remote::{Call, Remote, lock, until};
+use super::remote::{Call, Remote, until};
 use super::session::LIST_MAX;
 use atelier_artifacts::checkpoints::Checkpoint;
 use atelier_artifacts::{KeepError, Kept};
@@ -138,7 +138,7 @@ impl LeaseLink for Remote {
     fn progress(&self, lease: LeaseKey) -> Progress {
         let steps = self.steps.clone();
         Box::new(move |step| {
-            lock(&steps.newest).insert(lease, step);
+            steps.newest.lock().insert(lease, step);
             steps.added.notify_one();
         })
     }
@@ -161,11 +161,11 @@ impl LeaseLink for Remote {
     }
 
     fn follow(&self, jobs: &BTreeSet<JobId>) {
-        lock(&self.followed).clone_from(jobs);
+        self.followed.lock().clone_from(jobs);
     }
 
     fn record_times(&self, times: pb::AttemptTimes) {
-        let mut finished = lock(&self.finished);
+        let mut finished = self.finished.lock();
         if finished.len() < LIST_MAX {
             finished.push(times);
         }

@@ -10,9 +10,10 @@ use atelier_proto::peer::v1 as pb;
 use atelier_state::part::{Outcome, Part};
 use atelier_state::{ArtifactRef, Digest, JobId, NodeId};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tonic::{Code, Status};
@@ -150,7 +151,7 @@ impl Remote {
             let text = "this worker was removed from the cluster; start it again to rejoin";
             return Err(WorkerEnd::Removed(text.to_owned()));
         }
-        let mut asked = lock(&self.followed).clone();
+        let mut asked = self.followed.lock().clone();
         asked.extend(self.running().into_iter().map(|(job, _)| job));
         self.part.send_if_modified(|held| {
             let merged = merge(held, received, &asked);
@@ -167,7 +168,7 @@ impl Remote {
         lease: Option<LeaseKey>,
         images: impl IntoIterator<Item = &'a ArtifactRef>,
     ) -> Option<Vec<Bytes>> {
-        let receipts = lock(&self.receipts);
+        let receipts = self.receipts.lock();
         let receipt =
             |it: &ArtifactRef| receipts.get(&(lease, it.digest, it.holders.clone())).cloned();
         images.into_iter().map(receipt).collect()
@@ -178,8 +179,8 @@ impl Remote {
         let (running, part) = (self.running(), self.part.borrow().clone());
         let is_leased =
             |(job, token): LeaseKey| part.lease(job).is_some_and(|it| it.token == token);
-        lock(&self.steps.newest).retain(|lease, _| is_leased(*lease));
-        lock(&self.receipts).retain(|(lease, ..), _| match lease {
+        self.steps.newest.lock().retain(|lease, _| is_leased(*lease));
+        self.receipts.lock().retain(|(lease, ..), _| match lease {
             Some(lease) => running.contains(lease) || is_leased(*lease),
             None => self.has_pool || part.registry.rollout.is_some(),
         });
@@ -243,8 +244,4 @@ pub(super) async fn until<V, T>(value: &watch::Sender<V>, find: impl Fn(&V) -> O
         }
         changes.changed().await.expect("the sender is borrowed");
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -5,7 +5,7 @@
 
 use super::connection::{Connection, cause_of, sources};
 use super::enroll::{Enrolled, distinct};
-use super::remote::{Remote, lock, until};
+use super::remote::{Remote, until};
 use super::search::{Goal, Search, jitter, random, refusal};
 use super::transfers::lease_to_wire;
 use super::{WorkerEnd, engine};
@@ -103,13 +103,10 @@ impl Session {
             let (node, address) = (remote.node, self.last.address.clone());
             tracing::info!(%node, address, "attached to a node");
             let failure = loop {
-                tokio::select! {
-                    biased;
-                    message = attachment.next(&remote) => match message {
-                        Ok(message) => self.receive(message)?,
-                        Err(status) => break Some(status),
-                    },
-                    () = remote.clock.sleep(remote.lease) => break None,
+                match remote.clock.timeout(remote.lease, attachment.next(&remote)).await {
+                    Some(Ok(message)) => self.receive(message)?,
+                    Some(Err(status)) => break Some(status),
+                    None => break None,
                 }
             };
             remote.attached.send_replace(None);
@@ -246,8 +243,8 @@ impl Outbound {
         remote.prune();
         let signs = self.signs.borrow_and_update().clone();
         let followed =
-            lock(&remote.followed).iter().take(LIST_MAX).copied().map(job_bytes).collect();
-        let finished = self.is_chosen.then(|| std::mem::take(&mut *lock(&remote.finished)));
+            remote.followed.lock().iter().take(LIST_MAX).copied().map(job_bytes).collect();
+        let finished = self.is_chosen.then(|| std::mem::take(&mut *remote.finished.lock()));
         self.window.add_heartbeat();
         self.send(Message::Heartbeat(pb::WorkerHeartbeat {
             incarnation: signs.incarnation,
@@ -260,7 +257,7 @@ impl Outbound {
     }
 
     fn send_steps(&mut self, remote: &Remote) {
-        let steps = std::mem::take(&mut *lock(&remote.steps.newest));
+        let steps = std::mem::take(&mut *remote.steps.newest.lock());
         for (lease, step) in steps {
             let mut step = step_to_wire(step);
             if !self.window.is_open() {

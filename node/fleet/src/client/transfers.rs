@@ -1,7 +1,7 @@
 //! Transfers images and checkpoints, each on a connection of their own.
 
 use super::connection::Client;
-use super::remote::{Call, Remote, lock, until};
+use super::remote::{Call, Remote, until};
 use atelier_artifacts::checkpoints::Checkpoint;
 use atelier_artifacts::{ARTIFACT_BYTES_MAX, KeepError, Kept, chunks_of, digest_of};
 use atelier_cluster::worker::LeaseKey;
@@ -65,9 +65,9 @@ impl Remote {
         })?;
         let holders: Vec<NodeId> = stored.holders.into_iter().map(NodeId).collect();
         if self.has_pool && lease.is_none() {
-            lock(&self.receipts).retain(|(lease, ..), _| lease.is_some());
+            self.receipts.lock().retain(|(lease, ..), _| lease.is_some());
         }
-        lock(&self.receipts).insert((lease, digest, holders.clone()), stored.receipt);
+        self.receipts.lock().insert((lease, digest, holders.clone()), stored.receipt);
         Ok(Kept { digest, holders })
     }
 

@@ -5,13 +5,14 @@
 use super::access::Identity;
 use super::allowance::{Allowance, Content};
 use super::capacity::{Lane, Lanes};
-use super::{LeaseKey, Service, lock};
+use super::{LeaseKey, Service};
 use atelier_artifacts::ARTIFACT_BYTES_MAX;
 use atelier_engine::pool::CATALOG_BYTES_MAX;
 use atelier_state::limits::{SLOTS_MAX, WORKFLOW_FILES_MAX};
 use atelier_state::{ArtifactRef, Digest};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tonic::Status;
@@ -118,7 +119,7 @@ impl Service {
             self.has_accounts.notify_one();
             Arc::new(Account::new(identity))
         };
-        lock(&self.accounts).entry(identity.node).or_insert_with(open).clone()
+        self.accounts.lock().entry(identity.node).or_insert_with(open).clone()
     }
 }
 
@@ -129,12 +130,12 @@ impl Account {
     }
 
     pub(super) fn count_request(&self, weight: u64, now: Duration) -> Result<(), Status> {
-        lock(&self.used).requests.take(REQUESTS, weight, now).map_err(|_| too_many("requests"))
+        self.used.lock().requests.take(REQUESTS, weight, now).map_err(|_| too_many("requests"))
     }
 
     /// Returns how long to wait if the worker sends too fast.
     pub(super) fn count_message(&self, now: Duration) -> Result<(), Duration> {
-        lock(&self.used).messages.take(REQUESTS, 1, now)
+        self.used.lock().messages.take(REQUESTS, 1, now)
     }
 
     /// `ends` is the current lease whose result or failure the command is.
@@ -143,7 +144,7 @@ impl Account {
         ends: Option<LeaseKey>,
         now: Duration,
     ) -> Result<(), Status> {
-        let mut used = lock(&self.used);
+        let mut used = self.used.lock();
         if let Some(lease) = ends
             && !std::mem::replace(&mut used.leases.entry(lease).or_default().is_reported, true)
         {
@@ -155,7 +156,7 @@ impl Account {
     /// Counts the offer of a current lease's slot.
     pub(super) fn count_offer(&self, lease: LeaseKey, now: Duration) -> Result<(), Status> {
         let is_repeat = std::mem::replace(
-            &mut lock(&self.used).leases.entry(lease).or_default().is_offered,
+            &mut self.used.lock().leases.entry(lease).or_default().is_offered,
             true,
         );
         if is_repeat { self.count_command(None, now) } else { Ok(()) }
@@ -168,7 +169,7 @@ impl Account {
         (digest, bytes): (Digest, u64),
         now: Duration,
     ) -> Result<(), Status> {
-        let Used { leases, unused_bytes, catalog_bytes, .. } = &mut *lock(&self.used);
+        let Used { leases, unused_bytes, catalog_bytes, .. } = &mut *self.used.lock();
         if content == Content::Catalog {
             let taken = catalog_bytes.take(CATALOG_BYTES, bytes.max(CATALOG_BYTES_MIN), now);
             return taken.map_err(|_| too_many("catalogs"));
@@ -190,18 +191,18 @@ impl Account {
 
     /// Returns the bytes that were counted for the images of a result, and counts them no more.
     pub(super) fn take_counted(&self, lease: LeaseKey, result: &[ArtifactRef]) -> u64 {
-        let mut used = lock(&self.used);
+        let mut used = self.used.lock();
         let Some(lease) = used.leases.get_mut(&lease) else { return 0 };
         result.iter().filter_map(|it| lease.images.get_mut(&it.digest).map(std::mem::take)).sum()
     }
 
     /// Gives back what [`Account::take_counted`] returned, once the job has succeeded.
     pub(super) fn refund(&self, bytes: u64) {
-        lock(&self.used).unused_bytes.refund(UNUSED_BYTES, bytes);
+        self.used.lock().unused_bytes.refund(UNUSED_BYTES, bytes);
     }
 
     pub(super) fn retain_leases(&self, is_current: impl Fn(LeaseKey) -> bool) {
-        lock(&self.used).leases.retain(|lease, _| is_current(*lease));
+        self.used.lock().leases.retain(|lease, _| is_current(*lease));
     }
 }
 

@@ -40,14 +40,12 @@ impl Pace {
     }
 
     async fn in_time<T>(&self, step: impl Future<Output = T>) -> Result<T, Status> {
-        let late = async { self.clock.sleep(self.due.saturating_sub(self.clock.now())).await };
-        tokio::select! {
-            biased;
-            result = step => Ok(result),
-            () = late => Err(Status::unavailable(format!(
+        let left = self.due.saturating_sub(self.clock.now());
+        self.clock.timeout(left, step).await.ok_or_else(|| {
+            Status::unavailable(format!(
                 "the transfer is slower than {BYTES_PER_S_MIN} bytes a second; retry"
-            ))),
-        }
+            ))
+        })
     }
 }
 
@@ -144,13 +142,28 @@ async fn forward(
 mod tests {
     use super::super::capacity::{Capacity, Lane};
     use super::*;
-    use atelier_ports::testing::TokioClock;
-    use futures_util::future::pending;
+    use futures_util::future::{BoxFuture, pending};
     use http_body_util::Full;
     use tokio::time::{Instant, sleep};
 
+    struct PausedClock(Instant);
+
+    impl Clock for PausedClock {
+        fn now(&self) -> Duration {
+            self.0.elapsed()
+        }
+
+        fn wall_ms(&self) -> u64 {
+            0
+        }
+
+        fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+            Box::pin(sleep(duration))
+        }
+    }
+
     async fn permit() -> (Arc<Permit>, Arc<dyn Clock>) {
-        let clock = Arc::new(TokioClock(Instant::now()));
+        let clock = Arc::new(PausedClock(Instant::now()));
         let permit = Capacity::new().enter(Lane::Images, None, &*clock).await;
         (Arc::new(permit.expect("the lane is free")), clock)
     }

@@ -4,10 +4,10 @@
 //! result. A request waits for its turn; one that cannot gets RESOURCE_EXHAUSTED, and is retried.
 
 use super::account::{Account, too_many};
-use super::lock;
 use atelier_ports::Clock;
+use parking_lot::Mutex;
 use std::ops::Index;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
@@ -107,11 +107,8 @@ impl Capacity {
         let own = own.transpose().map_err(|_| too_many("requests at a time"))?;
         let pool = &self.0[lane];
         let open = pool.open.clone().try_acquire_owned().map_err(|_| busy())?;
-        let active = tokio::select! {
-            biased;
-            active = pool.active.clone().acquire_owned() => active.map_err(|_| busy())?,
-            () = clock.sleep(lane.limits().wait) => return Err(busy()),
-        };
+        let active = clock.timeout(lane.limits().wait, pool.active.clone().acquire_owned()).await;
+        let Some(Ok(active)) = active else { return Err(busy()) };
         let (memory, held) = (pool.memory.clone(), Mutex::default());
         Ok(Permit { _places: (own, open, active), memory, held })
     }
@@ -122,7 +119,7 @@ impl Permit {
     pub(super) fn hold(&self, bytes: usize) -> Result<(), Status> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let more = self.memory.clone().try_acquire_many_owned(bytes).map_err(|_| busy())?;
-        match &mut *lock(&self.held) {
+        match &mut *self.held.lock() {
             Some(held) => held.merge(more),
             none => *none = Some(more),
         }

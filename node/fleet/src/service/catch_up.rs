@@ -73,11 +73,6 @@ impl Service {
     /// Waits for some seconds until this node has applied an entry.
     pub(super) async fn has_applied(&self, index: LogIndex) -> bool {
         let mut view = self.view.clone();
-        let applied = async { view.wait_for(|view| view.applied >= index).await.is_ok() };
-        tokio::select! {
-            biased;
-            is_applied = applied => is_applied,
-            () = self.parts.clock.sleep(APPLY_WAIT) => false,
-        }
+        matches!(self.parts.clock.timeout(APPLY_WAIT, view.reached(index)).await, Some(Ok(())))
     }
 }

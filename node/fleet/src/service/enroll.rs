@@ -2,7 +2,7 @@
 
 use super::access::{self, Credential};
 use super::account::Rate;
-use super::{Service, invalid, lock, sanitize};
+use super::{Service, invalid, sanitize};
 use atelier_proto::peer::v1 as pb;
 use atelier_state::fleet::{Admission, Enrollment, FleetChange};
 use atelier_state::limits::WORKERS_MAX;
@@ -61,7 +61,7 @@ impl Service {
     }
 
     fn count_enrollment(&self, state: &State, key: Option<u64>) -> Result<(), Status> {
-        let mut buckets = lock(&self.enrollments);
+        let mut buckets = self.enrollments.lock();
         buckets.retain(|key, _| key.is_none_or(|key| state.fleet().keys.contains_key(&key)));
         let taken = buckets.entry(key).or_default().take(ENROLLMENTS, 1, self.parts.clock.now());
         taken.map_err(|_| {

@@ -6,7 +6,7 @@
 use super::access::leased_job;
 use super::account::Account;
 use super::receipt::{CATALOG_LEASE, Receipts, probe_lease};
-use super::{LeaseKey, Service, allowance, invalid, lock, sanitize};
+use super::{LeaseKey, Service, allowance, invalid, sanitize};
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_codec::part::part_to_proto;
 use atelier_codec::{command_from_proto, reply_to_proto};
@@ -103,7 +103,7 @@ impl Service {
         lease: Option<LeaseKey>,
         (index, reply): (LogIndex, Reply),
     ) -> pb::ReportReply {
-        let (state, session) = (self.state(), lock(&self.sessions).get(&worker).cloned());
+        let (state, session) = (self.state(), self.sessions.lock().get(&worker).cloned());
         // This part replaces the one from the session, so it must answer the same questions.
         let asked = session.map(|session| session.overtake()).unwrap_or_default();
         let part = state.part(worker, asked.into_iter().chain(lease.map(|(job, _)| job)));

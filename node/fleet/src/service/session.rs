@@ -4,7 +4,7 @@
 //! read. A session has no timer; the watcher ends it.
 
 use super::account::{Account, Ending};
-use super::{LeaseKey, Service, access, invalid, lease_from_wire, lock, sanitize};
+use super::{LeaseKey, Service, access, invalid, lease_from_wire, sanitize};
 use atelier_cluster::progress::ProgressWriter;
 use atelier_cluster::worker::Assignment;
 use atelier_codec::command::{job, job_bytes};
@@ -17,9 +17,10 @@ use atelier_state::part::Part;
 use atelier_state::pools::Protocol;
 use atelier_state::{JobId, LogIndex};
 use futures_util::stream::{self, BoxStream, StreamExt};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -85,7 +86,7 @@ pub(super) fn start(
 ) -> BoxStream<'static, Result<pb::ToWorker, Status>> {
     let shared = Mutex::new(Shared { heard_at: service.parts.clock.now(), ..Shared::default() });
     let session = Arc::new(Session { ending: Ending::default(), wake: Notify::new(), shared });
-    let replaced = lock(&service.sessions).insert(account.identity.node, session.clone());
+    let replaced = service.sessions.lock().insert(account.identity.node, session.clone());
     if let Some(replaced) = replaced {
         replaced.ending.end(Status::unavailable("the worker has attached again"));
     }
@@ -104,13 +105,13 @@ pub(super) fn start(
 impl Session {
     /// Returns the jobs that a part must answer for, and has the session send its next one in full.
     pub(super) fn overtake(&self) -> BTreeSet<JobId> {
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         shared.is_overtaken = true;
         shared.asked.clone()
     }
 
     pub(super) fn check_silence(&self, now: Duration, lease: Duration) {
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         let silence = now.saturating_sub(shared.heard_at);
         if silence > lease {
             // The worker has probably moved, and those who follow its jobs must look for it.
@@ -139,9 +140,9 @@ impl Conversation {
         let worker = account.identity.node;
         tracing::debug!(%worker, cause = status.message(), "a worker has detached");
         session.ending.end(status);
-        lock(&session.shared).progress.clear();
+        session.shared.lock().progress.clear();
         // Under the lock, so that this cannot follow the first heartbeat of the next session.
-        let mut sessions = lock(&self.service.sessions);
+        let mut sessions = self.service.sessions.lock();
         if sessions.get(&worker).is_some_and(|current| Arc::ptr_eq(current, &session)) {
             sessions.remove(&worker);
             let last =
@@ -216,7 +217,7 @@ impl Conversation {
             status,
             detached: false,
         });
-        lock(&self.session.shared).heard_at = parts.clock.now();
+        self.session.shared.lock().heard_at = parts.clock.now();
         self.heard = Some(Heard { running, followed, restarts: total.max(before) });
         Ok(())
     }
@@ -227,7 +228,7 @@ impl Conversation {
         let lease = self.sent.as_ref().and_then(|sent| sent.part.lease(job));
         if let Some((step, lease)) = progress.step.zip(lease.filter(|it| it.token == token)) {
             let step = sanitize::step(&step, *lease.kind == *Protocol::ComfyUi.kind());
-            let mut shared = lock(&self.session.shared);
+            let mut shared = self.session.shared.lock();
             let begin = || self.service.parts.board.begin(job, token);
             shared.progress.entry((job, token)).or_insert_with(begin).publish(step);
         }
@@ -241,7 +242,7 @@ impl Conversation {
         let (now, refresh) = (parts.clock.now(), REFRESH_LEASES * parts.liveness.lease());
         identity.check(&state, parts.clock.wall_ms())?;
         let (asked, applied) = (self.asked(), state.applied());
-        let is_overtaken = std::mem::take(&mut lock(&self.session.shared).is_overtaken);
+        let is_overtaken = std::mem::take(&mut self.session.shared.lock().is_overtaken);
         let is_due = self.sent.as_ref().is_none_or(|sent| {
             sent.part.applied < applied && (is_overtaken || now >= sent.at + refresh)
         });
@@ -265,7 +266,7 @@ impl Conversation {
         self.note_leases(&part);
         update.part = Some(part_to_proto(identity.node, &part));
         self.sent = Some(Sent { part, at: now, checked: applied });
-        lock(&self.session.shared).asked = self.asked();
+        self.session.shared.lock().asked = self.asked();
         Ok(update)
     }
 
@@ -278,7 +279,7 @@ impl Conversation {
 
     /// Opens the progress of the leases in the next part, and counts the new ones.
     fn note_leases(&self, part: &Part) {
-        let (parts, mut shared) = (&self.service.parts, lock(&self.session.shared));
+        let (parts, mut shared) = (&self.service.parts, self.session.shared.lock());
         shared
             .progress
             .retain(|(job, token), _| part.lease(*job).is_some_and(|it| it.token == *token));

@@ -4,7 +4,7 @@
 //! pass over the workers, so none has a timer.
 
 use super::access::{leased_job, shutting_down};
-use super::{Service, allowance, lock};
+use super::{Service, allowance};
 use std::time::Duration;
 use tonic::Status;
 
@@ -36,14 +36,14 @@ impl Service {
     /// Returns when the log has stopped.
     async fn wake_leaseholders(&self) {
         let mut view = self.view.clone();
-        let mut before = view.borrow_and_update().state.clone();
+        let mut before = view.get_and_mark_seen().state;
         // A session may have sent its first part from an earlier state.
-        lock(&self.sessions).values().for_each(|session| session.wake.notify_one());
+        self.sessions.lock().values().for_each(|session| session.wake.notify_one());
         while view.changed().await.is_ok() {
-            let state = view.borrow_and_update().state.clone();
+            let state = view.get_and_mark_seen().state;
             let changed = state.changed_leaseholders(&before);
             before = state;
-            let sessions = lock(&self.sessions);
+            let sessions = self.sessions.lock();
             changed.iter().filter_map(|it| sessions.get(it)).for_each(|it| it.wake.notify_one());
         }
     }
@@ -52,7 +52,7 @@ impl Service {
     fn check_workers(&self) -> bool {
         let (clock, lease) = (&self.parts.clock, self.parts.liveness.lease());
         let (now, now_ms) = (clock.now(), clock.wall_ms());
-        let mut accounts = lock(&self.accounts);
+        let mut accounts = self.accounts.lock();
         // Read under the lock, so that no account is newer than this state.
         let state = self.state();
         accounts.retain(|worker, account| {
@@ -69,14 +69,14 @@ impl Service {
         let has_workers = !accounts.is_empty();
         drop(accounts);
         match self.current_state() {
-            Ok(_) => lock(&self.sessions).values().for_each(|it| it.check_silence(now, lease)),
+            Ok(_) => self.sessions.lock().values().for_each(|it| it.check_silence(now, lease)),
             Err(status) => self.end_sessions(&status),
         }
         has_workers
     }
 
     fn end_sessions(&self, status: &Status) {
-        lock(&self.sessions).values().for_each(|session| session.ending.end(status.clone()));
+        self.sessions.lock().values().for_each(|session| session.ending.end(status.clone()));
     }
 }
 

@@ -174,12 +174,7 @@ impl Session {
     }
 
     async fn send(&mut self, message: Message) -> Option<()> {
-        let timeout = self.http.gateway.clock().sleep(SEND_MAX);
-        tokio::select! {
-            biased;
-            sent = self.socket.send(message) => sent.ok(),
-            () = timeout => None,
-        }
+        self.http.gateway.clock().timeout(SEND_MAX, self.socket.send(message)).await?.ok()
     }
 
     async fn close(&mut self, status: &Status) -> Option<()> {
@@ -190,18 +185,13 @@ impl Session {
         };
         let reason = status.message();
         let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into();
-        let timeout = self.http.gateway.clock().sleep(CLOSE_MAX);
         let handshake = async {
             self.socket.send(Message::Close(Some(CloseFrame { code, reason }))).await.ok()?;
             // Unread bytes would reset the connection, and the client could lose the last events.
             while self.socket.recv().await?.is_ok() {}
             Some(())
         };
-        tokio::select! {
-            biased;
-            () = timeout => None,
-            closed = handshake => closed,
-        }
+        self.http.gateway.clock().timeout(CLOSE_MAX, handshake).await?
     }
 }
 

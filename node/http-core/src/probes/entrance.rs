@@ -73,12 +73,8 @@ impl HttpState {
     pub async fn confirm_quorum(&self) {
         let clock = &self.probes.clock;
         loop {
-            tokio::select! {
-                biased;
-                confirmed = self.gateway.confirms_quorum() => if confirmed {
-                    *self.confirmed.lock() = Some(clock.now());
-                },
-                () = clock.sleep(CONFIRM_TIMEOUT) => {}
+            if clock.timeout(CONFIRM_TIMEOUT, self.gateway.confirms_quorum()).await == Some(true) {
+                *self.confirmed.lock() = Some(clock.now());
             }
             clock.sleep(PAUSE).await;
         }
