@@ -5,7 +5,7 @@ from typing import Any, Protocol, runtime_checkable
 
 import PIL.Image
 
-from ._errors import InvalidRequestError
+from ._base_errors import InvalidRequestError
 from ._ranges import WHITE_16_BITS, to_8_bits
 
 _MODES = {1: "L", 2: "LA", 3: "RGB", 4: "RGBA"}

@@ -30,12 +30,13 @@ from ._models import (
     WorkflowOptions,
     parse,
 )
+from ._reporter import Reporter
 from ._request import check_size, id_of, prepare, remember_content
 from ._retry import Nodes
 from ._runtime import Runner, clean_up
 from ._sigterm import cancelling_on_sigterm
 from ._transport import Transport
-from ._warnings import AtelierWarning, Reporter, in_thread, warn
+from ._warnings import AtelierWarning, in_thread, warn
 from ._workflow import Inputs, Workflow, prepare_workflow
 
 T = TypeVar("T")

@@ -11,10 +11,11 @@ from ._errors import AtelierError, AuthenticationError, ConfigurationError, Perm
 from ._hints import check_names
 from ._models import Job, Options, Request
 from ._progress import job_bar
+from ._reporter import Reporter
 from ._request import Submission, encode_options, prepare
 from ._runtime import Runner, Task
 from ._sigterm import cancelling_on_sigterm
-from ._warnings import Reporter, in_thread
+from ._warnings import in_thread
 
 # Each job holds a connection, and a process commonly has 1,024 file descriptors.
 _CONCURRENCY_MAX = 512

@@ -1,41 +1,8 @@
-"""The exceptions of the package."""
+"""The exceptions of the package. Stored pickles find each of them in this module."""
 
-from __future__ import annotations
-
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from ._models import Job
-
-
-class AtelierError(Exception):
-    """The base class of this package's errors. All of them can be pickled.
-
-    Attributes:
-        status: The HTTP status, if there was a response.
-        code: The server's stable name for the kind of error, such as `invalid_argument`.
-        details: The parts of the message, each with a stable `code` and its `args`.
-        retry_after: The seconds that the server asked the client to wait.
-        job_id: The job that the call was about, if it exists or may exist.
-    """
-
-    def __init__(
-        self,
-        message: str,
-        *,
-        status: int | None = None,
-        code: str | None = None,
-        details: Sequence[Mapping[str, Any]] = (),
-        retry_after: float | None = None,
-        job_id: str | None = None,
-    ) -> None:
-        super().__init__(message)
-        self.status = status
-        self.code = code
-        self.details = details
-        self.retry_after = retry_after
-        self.job_id = job_id
+from ._base_errors import AtelierError as AtelierError
+from ._base_errors import InvalidRequestError as InvalidRequestError
+from ._models import Job
 
 
 class ConfigurationError(AtelierError, ValueError):
@@ -48,10 +15,6 @@ class AuthenticationError(AtelierError):
 
 class PermissionDeniedError(AtelierError):
     """The key's role does not allow the request."""
-
-
-class InvalidRequestError(AtelierError, ValueError):
-    """The request has an invalid value."""
 
 
 class NotFoundError(AtelierError):

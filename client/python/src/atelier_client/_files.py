@@ -7,7 +7,7 @@ import weakref
 from contextlib import suppress
 from typing import Any
 
-from ._errors import InvalidRequestError
+from ._base_errors import InvalidRequestError
 
 # Threads that share a file share its position.
 _position_lock = threading.Lock()

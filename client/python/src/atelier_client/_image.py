@@ -14,7 +14,7 @@ from typing import Any
 import PIL.Image
 from PIL import ExifTags, PngImagePlugin, TiffTags
 
-from ._errors import AtelierError
+from ._base_errors import AtelierError
 from ._runtime import Runner, complete
 
 Download = Callable[[], Coroutine[Any, Any, bytes]]

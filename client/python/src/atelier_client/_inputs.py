@@ -11,7 +11,7 @@ import PIL.Image
 from PIL import ExifTags
 
 from ._arrays import Array, from_array
-from ._errors import InvalidRequestError
+from ._base_errors import InvalidRequestError
 from ._files import read_open_file
 from ._image import PNG_SIGNATURE, Image
 from ._ranges import WHITE_16_BITS, fills_16_bits, highest, to_8_bits

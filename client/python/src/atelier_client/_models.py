@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, TypedDict, TypeVar
 
-from ._errors import AtelierError
+from ._base_errors import AtelierError
 from ._image import Image
 from ._inputs import ImageInput
 from ._outputs import Outputs

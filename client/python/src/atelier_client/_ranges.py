@@ -6,7 +6,7 @@ from typing import cast
 
 import PIL.Image
 
-from ._errors import InvalidRequestError
+from ._base_errors import InvalidRequestError
 from ._warnings import AtelierWarning, warn
 
 WHITE_16_BITS = 65535

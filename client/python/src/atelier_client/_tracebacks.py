@@ -3,7 +3,7 @@
 import logging
 from types import TracebackType
 
-from ._errors import AtelierError
+from ._base_errors import AtelierError
 
 _EXPECTED = (AtelierError, OSError, TypeError, ValueError)
 

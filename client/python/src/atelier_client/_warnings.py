@@ -1,23 +1,16 @@
-"""Reports the server's and the client's warnings as Python warnings."""
+"""Issues Python warnings in the caller's thread, and at the caller's line."""
 
 import asyncio
 import inspect
-import threading
 import warnings
-from collections import OrderedDict
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from ._runtime import Runner
 
-if TYPE_CHECKING:
-    from ._models import Job, JobWarning
-
 T = TypeVar("T")
 
-# Beyond this the oldest is forgotten, and may be reported again.
-_REMEMBERED_MAX = 10_000
 _deferred: "ContextVar[list[AtelierWarning] | None]" = ContextVar("deferred", default=None)
 
 
@@ -29,25 +22,6 @@ class AtelierWarning(UserWarning):
         self.code = code
         self.field = field
         self.job_id = job_id
-
-
-class Reporter:
-    """Reports each warning of a job once, however many responses repeat it."""
-
-    def __init__(self) -> None:
-        self._reported: OrderedDict[tuple[str, JobWarning], None] = OrderedDict()
-        self._lock = threading.Lock()
-
-    def report(self, job: "Job") -> "Job":
-        for it in job.warnings:
-            with self._lock:
-                if (job.id, it) in self._reported:
-                    continue
-                self._reported[job.id, it] = None
-                if len(self._reported) > _REMEMBERED_MAX:
-                    self._reported.popitem(last=False)
-            warn(AtelierWarning(it.message, it.code, it.field, job.id))
-        return job
 
 
 async def in_thread(runner: Runner, function: Callable[..., T], *args: Any) -> T:
