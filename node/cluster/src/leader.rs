@@ -49,6 +49,7 @@ use expiry::Expiry;
 use report::MemberLog;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -76,6 +77,7 @@ pub struct Leader {
     /// `None` while following.
     leadership: Option<Leadership>,
     timers: Timers,
+    iterations: Arc<AtomicU64>,
     tracer: Tracer,
     cluster_id: u64,
 }
@@ -117,6 +119,7 @@ impl Leader {
             liveness,
             leadership: None,
             timers: Timers::default(),
+            iterations: Arc::default(),
             tracer: Tracer::default(),
             cluster_id: 0,
         }
@@ -134,6 +137,14 @@ impl Leader {
         Leader { tracer, ..self }
     }
 
+    /// Returns the count of the loop's iterations, for a watchdog.
+    ///
+    /// On a leader it rises at least once in an eighth of the lease time plus 1.25 s, even if the
+    /// cluster is idle or nothing commits.
+    pub fn iterations(&self) -> Arc<AtomicU64> {
+        self.iterations.clone()
+    }
+
     /// Runs until `shutdown`, or until the log stops.
     pub async fn run(mut self, shutdown: CancellationToken) {
         tokio::select! {
@@ -146,6 +157,8 @@ impl Leader {
     async fn handle_events(&mut self) {
         let mut next = Some(Event::Status);
         while let Some(event) = next {
+            self.iterations.fetch_add(1, Ordering::Relaxed);
+
             // A clone, so that a slow round does not keep Raft from publishing its status.
             let status = self.status.borrow_and_update().clone();
             let is_elected = self.update_leadership(&status);

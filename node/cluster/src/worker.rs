@@ -50,6 +50,7 @@ use atelier_state::mutants::{self, Mutant};
 use atelier_state::part::{Outcome, Part};
 use atelier_state::{JobId, RegisterNode, limits};
 use attempt::{AttemptParts, Orders};
+use futures_util::FutureExt;
 use futures_util::stream::{BoxStream, StreamExt};
 use health::Health;
 use member::MemberLeases;
@@ -61,6 +62,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 use uploads::Uploads;
 
@@ -173,9 +175,9 @@ impl Supervisor {
 
     /// Works until `shutdown`, then drains.
     pub async fn run(mut self, shutdown: CancellationToken) {
-        let beats_end = CancellationToken::new();
-        let beats = self.parts.leases.heartbeats(self.signs.subscribe(), beats_end.clone());
-        let beater = tasks::spawn(beats);
+        let drained = CancellationToken::new();
+        let heartbeats = self.parts.leases.heartbeats(self.signs.subscribe(), drained.clone());
+        let heartbeats = AbortOnDropHandle::new(tasks::spawn(heartbeats));
 
         let health = self.health.clone().run(self.signs.subscribe());
         let catalog = catalog::keep_reporting(
@@ -185,19 +187,19 @@ impl Supervisor {
             self.signs.subscribe(),
         );
         let lookahead = lookahead::run(self.parts.clone(), self.signs.subscribe());
-        tokio::select! {
-            biased;
-            () = self.work(&shutdown) => {}
-            never = lookahead => match never {},
-            never = health => match never {},
-            never = catalog => match never {},
-        }
+        let work = async {
+            tokio::select! {
+                biased;
+                () = self.work(&shutdown) => {}
+                never = lookahead => match never {},
+                never = health => match never {},
+                never = catalog => match never {},
+            }
+            self.drain().await;
+            drained.cancel();
+        };
 
-        self.drain().await;
-        beats_end.cancel();
-        if let Err(error) = beater.await {
-            tracing::error!(node = %self.settings.node, %error, "the beater died");
-        }
+        tokio::join!(work, heartbeats.map(tasks::propagate_panic));
     }
 
     async fn work(&mut self, shutdown: &CancellationToken) {

@@ -131,6 +131,9 @@ pub enum WorkerEnd {
     /// None of its engines can start.
     #[error("{0}")]
     Unfit(String),
+    /// One of its background tasks has failed.
+    #[error(transparent)]
+    Failed(tasks::TaskFailure),
 }
 
 /// An ephemeral worker that has enrolled. Dropping it is a crash.
@@ -140,6 +143,7 @@ pub struct RemoteWorker {
     shutdown: CancellationToken,
     session: AbortOnDropHandle<()>,
     work: AbortOnDropHandle<()>,
+    failures: tasks::Failures,
 }
 
 impl fmt::Debug for Credential {
@@ -210,9 +214,13 @@ impl RemoteWorker {
         let session = Session::new(remote.clone(), options.addresses, enrolled).run();
         let (models, shutdown) = (parts.models.clone(), CancellationToken::new());
         let work = work(remote.clone(), parts, settings, options.grace, shutdown.clone());
+
+        let failures = tasks::Failures::default();
+        let session = failures.report_panic("session", Box::pin(session));
+        let work = failures.report_panic("supervisor", Box::pin(work));
         let session = AbortOnDropHandle::new(tasks::spawn(session.in_current_span()));
         let work = AbortOnDropHandle::new(tasks::spawn(work.in_current_span()));
-        Ok(RemoteWorker { remote, models, shutdown, session, work })
+        Ok(RemoteWorker { remote, models, shutdown, session, work, failures })
     }
 
     /// Returns its id.
@@ -272,7 +280,11 @@ impl RemoteWorker {
     /// # Cancel safety
     /// Safe.
     pub async fn ended(&self) -> WorkerEnd {
-        self.remote.ended().await
+        tokio::select! {
+            biased;
+            failure = self.failures.first() => WorkerEnd::Failed(failure),
+            end = self.remote.ended() => end,
+        }
     }
 
     /// Hands its jobs over, and leaves the cluster. Takes less than ten seconds after its grace.

@@ -13,9 +13,9 @@ use atelier_metrics::health::Health;
 use atelier_metrics::metrics::{Metrics, Observed};
 use atelier_ports::Clock;
 use atelier_ports::tasks;
-use atelier_ports::view::View;
+use atelier_ports::view::{View, ViewHandle};
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
@@ -52,7 +52,18 @@ impl Readiness {
     }
 }
 
+/// [`HttpState::is_stalled`]. An ephemeral worker has none.
+#[derive(Clone)]
+struct Stalled(Arc<AtomicBool>);
+
 impl HttpState {
+    /// Makes the router of this node's probes.
+    pub fn probe_router(&self) -> Router {
+        let gateway = self.gateway.clone();
+        let router = router(self.probes.clone(), move || gateway.unready_reasons());
+        router.layer(Extension(Stalled(self.is_stalled.clone())))
+    }
+
     /// Returns every reason why this node is not ready.
     pub fn unready_reasons(&self) -> Vec<String> {
         [self.probes.health.reasons(), self.gateway.unready_reasons()].concat()
@@ -65,11 +76,11 @@ pub fn router(
     of_gateway: impl Fn() -> Vec<String> + Send + Sync + 'static,
 ) -> Router {
     let (health, started) = (probes.health.clone(), probes.started.clone());
+    let view = ViewHandle::from(probes.view);
     let render = move |ready| {
-        let view = probes.view.borrow().clone();
         let raft = probes.health.raft.borrow().clone();
         let now_ms = probes.clock.wall_ms();
-        probes.metrics.render(&Observed { state: &view.state, raft: &raft, ready, now_ms })
+        probes.metrics.render(&Observed { state: &view.state(), raft: &raft, ready, now_ms })
     };
     probe_router(move || [health.reasons(), of_gateway()].concat(), render, started)
 }
@@ -123,9 +134,17 @@ fn reasons_field() -> Property {
     ("reasons", array(string()).about("Why the node is not ready; empty if it is"))
 }
 
-/// The process turns around; never depends on a quorum, nor on a storage that has stopped: a restart would take away what
-/// this peer can still tell of it.
-async fn liveness() -> Response {
+/// Fails only if a restart would help. So it depends neither on a quorum nor on the storage, whose
+/// failure a running node can still report.
+async fn liveness(stalled: Option<Extension<Stalled>>) -> Response {
+    if let Some(Extension(Stalled(is_stalled))) = stalled
+        && is_stalled.load(Ordering::Relaxed)
+    {
+        let message = "the leader's control loop makes no progress; restart this node";
+        let body = json!({ "error": { "code": "unavailable", "message": message } });
+        return answer(StatusCode::SERVICE_UNAVAILABLE, &body);
+    }
+
     answer(StatusCode::OK, &json!({ "alive": true }))
 }
 

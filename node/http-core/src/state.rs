@@ -13,6 +13,7 @@ use atelier_api::limits::response_budget::{self, ANSWERS_KIB_MAX, LOOK_AGAIN};
 use atelier_api::limits::slow_client::{Pace, Paced};
 use axum::body::{Body, HttpBody};
 use axum::response::Response;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -45,6 +46,8 @@ pub struct HttpState {
     /// Until when addresses that were given out may be followed, by the peer's clock.
     linked_until: Arc<Mutex<Duration>>,
     pub origins: AllowedOrigins,
+    /// True while the leader's control loop makes no progress, which fails `/livez`.
+    pub is_stalled: Arc<AtomicBool>,
 }
 
 /// One open call; it counts until the last copy is dropped.
@@ -79,6 +82,7 @@ impl HttpState {
             slow,
             linked_until,
             origins,
+            is_stalled: Arc::default(),
         }
     }
 

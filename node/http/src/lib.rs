@@ -80,9 +80,7 @@ pub fn router(http: HttpState) -> Router {
     let (origins, proxies) = (http.origins.clone(), http.bodies.proxies.clone());
     let entrance = probes::entrance::router(http.clone());
     let authorize = from_fn_with_state(http.clone(), access::authorize_http);
-    let gateway = http.gateway.clone();
-    let probes = probes::router(http.probes.clone(), move || gateway.unready_reasons());
-    let probes = probes.merge(entrance).layer(authorize.clone());
+    let probes = http.probe_router().merge(entrance).layer(authorize.clone());
     let dialects = routes::router(native_routes())
         .merge(atelier_http_compat::router())
         .merge(openapi::router())

@@ -10,12 +10,13 @@ use super::network::NetworkFactory;
 use super::options::RaftOptions;
 use super::proposal_batcher::Confluence;
 use super::read_index::ReadIndex;
+use super::runtime::supervised;
 use super::service::RaftService;
 use super::snapshots::Shelf;
 use super::status::{self, Heard};
 use super::types::{Commands, Raft};
 use atelier_ports::maintenance::Upkeep;
-use atelier_ports::tasks;
+use atelier_ports::tasks::{self, Failures};
 use atelier_ports::view::View;
 use atelier_ports::{Dial, Entropy, Log, ProposeError, Proposed, RaftStatus, Store, Tree};
 use atelier_proto::peer::v1::raft_server::RaftServer;
@@ -169,6 +170,17 @@ impl RaftNode {
         self.inner.status.borrow().stopped.clone()
     }
 
+    /// Returns the panics of Raft's tasks. A storage error is not among them: see
+    /// [`RaftNode::stopped`].
+    pub fn failures(&self) -> Failures {
+        lock(&self.inner.home).failures.clone()
+    }
+
+    /// Spawns a task on Raft's threads, so that it runs whenever Raft does. It must not block.
+    pub fn spawn(&self, task: BoxFuture<'static, ()>) -> tokio::task::JoinHandle<()> {
+        lock(&self.inner.home).spawn(task)
+    }
+
     /// Ends the node: openraft first, then the thread that writes the log. What was acknowledged is on the disk.
     ///
     /// # Cancel safety
@@ -179,7 +191,7 @@ impl RaftNode {
         }
         self.inner.disk.finish_marking().await;
 
-        let runtime = lock(&self.inner.home).0.take();
+        let runtime = lock(&self.inner.home).runtime.take();
         let log_thread = lock(&self.inner.log_thread).take();
         let ended = tasks::blocking(move || {
             drop(runtime);
@@ -260,12 +272,15 @@ impl Upkeep for RaftNode {
 
 /// Where a node's part in Raft runs: on a runtime of its own, which may be dropped where blocking is not allowed, or
 /// where it was started.
-pub(super) struct Home(Option<Runtime>);
+pub(super) struct Home {
+    runtime: Option<Runtime>,
+    failures: Failures,
+}
 
 impl Home {
     fn of(options: &RaftOptions) -> std::io::Result<Home> {
         let runtime = (options.threads > 0).then(|| runtime(options));
-        Ok(Home(runtime.transpose()?))
+        Ok(Home { runtime: runtime.transpose()?, failures: Failures::default() })
     }
 
     pub(super) fn spawn<F>(&self, future: F) -> tokio::task::JoinHandle<F::Output>
@@ -273,7 +288,8 @@ impl Home {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        match &self.0 {
+        let future = supervised(self.failures.clone(), future);
+        match &self.runtime {
             Some(runtime) => runtime.spawn(future),
             None => tasks::spawn(future),
         }
@@ -282,7 +298,7 @@ impl Home {
 
 impl Drop for Home {
     fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
+        if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
     }

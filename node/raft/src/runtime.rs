@@ -1,6 +1,6 @@
 //! openraft's async runtime: tokio, with tasks that belong to the node's task group.
 
-use atelier_ports::tasks;
+use atelier_ports::tasks::{self, Failures};
 use openraft::OptionalSend;
 use openraft::rt::AsyncRuntime;
 use openraft_rt_tokio::{
@@ -11,6 +11,20 @@ use rand::rngs::SmallRng;
 use std::future::Future;
 use std::io;
 use std::time::Duration;
+
+tokio::task_local! {
+    static FAILURES: Failures;
+}
+
+/// Reports a panic of a Raft task, and of every task that openraft spawns from it: the core, the
+/// state machine and replication. What a request handler spawns belongs to that request.
+pub(super) fn supervised<F: Future>(
+    failures: Failures,
+    future: F,
+) -> impl Future<Output = F::Output> {
+    let future = failures.report_panic("raft", Box::pin(future));
+    FAILURES.scope(failures, future)
+}
 
 /// tokio with [`tasks`]: what openraft spawns is of the group that spawns it, and its randomness
 /// too.
@@ -31,7 +45,10 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        tasks::spawn(future)
+        match FAILURES.try_with(Failures::clone) {
+            Ok(failures) => tasks::spawn(supervised(failures, future)),
+            Err(_) => tasks::spawn(future),
+        }
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -134,8 +134,15 @@ impl Host {
                 self.started.send_replace(Instant::now());
                 running.peer = Some(peer.clone());
                 let (enabled, network, id) = (self.enabled.clone(), self.network.clone(), self.id);
+                let onlooker = self.onlooker.clone();
                 group.spawn(async move {
-                    let why = peer.given_up().await;
+                    let why = tokio::select! {
+                        biased;
+                        why = peer.given_up() => why,
+                        failure = peer.failed() => {
+                            return onlooker.accuse("panic", format!("machine {id}: {failure}"));
+                        }
+                    };
                     network.note(&format!("{id} ends: {why}"));
                     enabled.store(false, Ordering::SeqCst);
                 });

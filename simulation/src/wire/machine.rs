@@ -93,8 +93,18 @@ impl Host {
         };
         let service = answering(peer.routes(), group.clone(), self.sockets.clone());
         let served = group.spawn(grpc_server().serve_with_incoming(service, incoming));
+        let ended = async {
+            tokio::select! {
+                biased;
+                why = peer.given_up() => why,
+                failure = peer.failed() => {
+                    self.onlooker.accuse("panic", format!("machine {}: {failure}", self.id));
+                    failure.to_string()
+                }
+            }
+        };
         tokio::select! {
-            why = peer.given_up() => why,
+            why = ended => why,
             served = served => format!("its server has ended: {served:?}"),
         }
     }

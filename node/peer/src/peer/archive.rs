@@ -1,25 +1,21 @@
 //! Assembles the archiver of kept results.
 
-use super::{Outside, Shared};
+use super::{Shared, Stage};
 use atelier_backup::archive::{Archiver, ArchiverParts};
-use atelier_cluster::proposer::Proposer;
+use atelier_ports::Log;
 use atelier_state::Reply;
 use std::sync::Arc;
 
 impl Shared {
     /// Returns `None` on a node without object storage.
-    pub(super) fn archiver(
-        &self,
-        cluster: &str,
-        outside: &Outside,
-        proposer: Proposer,
-    ) -> Option<Arc<Archiver>> {
+    pub(super) fn start_archiver(&self) -> Option<Arc<Archiver>> {
+        let proposer = self.proposer.clone();
         let archiver = Archiver::new(ArchiverParts {
-            blobs: outside.blobs.clone()?,
+            blobs: self.outside.blobs.clone()?,
             artifacts: self.artifacts.clone(),
             status: self.log.status(),
             view: self.log.view(),
-            clock: outside.clock.clone(),
+            clock: self.outside.clock.clone(),
             propose: Arc::new(move |command| {
                 let proposer = proposer.clone();
                 Box::pin(async move {
@@ -31,6 +27,9 @@ impl Shared {
                 })
             }),
         });
-        Some(Arc::new(archiver.of_cluster(cluster.to_owned())))
+
+        let archiver = Arc::new(archiver.of_cluster(self.config.cluster.clone()));
+        self.tasks.spawn(Stage::Loops, "archiver", |stop| archiver.clone().run(stop));
+        Some(archiver)
     }
 }

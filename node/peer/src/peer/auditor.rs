@@ -2,27 +2,16 @@
 //!
 //! The trail in the state remembers the last ones; a log outlives them, and goes where logs go.
 
-use super::Task;
 use atelier_ports::view::ViewHandle;
 use atelier_state::{LogIndex, TrailRecord};
-use tokio_util::sync::CancellationToken;
 
 /// What the lines are filed under.
 const TARGET: &str = "atelier::audit";
 
-pub(super) fn start(view: ViewHandle) -> Task {
-    Task::spawn("auditor", |stop| run(view, stop))
-}
-
-async fn run(mut view: ViewHandle, stop: CancellationToken) {
+pub(super) async fn run(mut view: ViewHandle) {
     // What was agreed upon before this process was told by the one before it, or by other peers.
     let mut told = view.get_and_mark_seen().applied;
-    loop {
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            changed = view.changed() => if changed.is_err() { return },
-        }
+    while view.changed().await.is_ok() {
         let state = view.get_and_mark_seen().state;
         for record in newer(state.trail(), told) {
             let (who, why) = (&*record.author.who, &*record.author.why);

@@ -1,6 +1,6 @@
 //! Composes a node's backups to a directory and to object storage.
 
-use super::{Outside, Task};
+use super::Outside;
 use crate::config::Config;
 use atelier_artifacts::Artifacts;
 use atelier_artifacts::models::Models;
@@ -69,13 +69,5 @@ impl Destinations {
                 .with_pending_model(is_pending)
         });
         Destinations { directory: directory.map(Arc::new), bucket: bucket.map(Arc::new) }
-    }
-
-    pub(super) fn start(&self) -> impl Iterator<Item = Task> {
-        let directory =
-            self.directory.clone().map(|it| Task::spawn("backups", |stop| it.run(stop)));
-        let bucket =
-            self.bucket.clone().map(|it| Task::spawn("bucket backups", |stop| it.run(stop)));
-        directory.into_iter().chain(bucket)
     }
 }

@@ -1,6 +1,5 @@
 //! Reloads renewed certificates, logs when the one in use cannot work, and reports their expiry.
 
-use super::Task;
 use atelier_metrics::metrics::Metrics;
 use atelier_net::tls::Tls;
 use atelier_ports::Clock;
@@ -12,29 +11,25 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// `address` is the one that the node advertises; a worker has none.
-pub(super) fn start(
+pub(super) async fn run(
     address: Option<String>,
     tls: Arc<Tls>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
-) -> Task {
-    Task::spawn("certificates", |stop| async move {
-        let mut logged = Vec::new();
-        loop {
-            metrics.certificates_end(&tls.endings());
-            let defects = address.as_deref().map(|it| tls.defects_at(it)).unwrap_or_default();
-            for error in defects.iter().filter(|defect| !logged.contains(*defect)) {
-                tracing::warn!(%error, "other nodes or clients will reject this node's certificate");
-            }
-            logged = defects;
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = clock.sleep(LOOK_EVERY) => {}
-            }
-            let (tls, address) = (tls.clone(), address.clone());
-            if let Err(error) = tasks::blocking(move || tls.renew_at(address.as_deref())).await {
-                tracing::error!(%error, "certificates cannot be looked at");
-            }
+) {
+    let mut logged = Vec::new();
+    loop {
+        metrics.certificates_end(&tls.endings());
+        let defects = address.as_deref().map(|it| tls.defects_at(it)).unwrap_or_default();
+        for error in defects.iter().filter(|defect| !logged.contains(*defect)) {
+            tracing::warn!(%error, "other nodes or clients will reject this node's certificate");
         }
-    })
+        logged = defects;
+
+        clock.sleep(LOOK_EVERY).await;
+        let (tls, address) = (tls.clone(), address.clone());
+        if let Err(error) = tasks::blocking(move || tls.renew_at(address.as_deref())).await {
+            tracing::error!(%error, "certificates cannot be looked at");
+        }
+    }
 }

@@ -3,7 +3,7 @@
 //! They hold every prompt and the cluster token, and hold back the feature level. Their jobs return
 //! to the queue.
 
-use super::{Outside, Shared, Task};
+use super::{Shared, Stage};
 use atelier_cluster::proposer::Proposer;
 use atelier_ports::{Clock, Log, RaftStatus};
 use atelier_raft::RaftNode;
@@ -23,16 +23,13 @@ struct Expiry {
 }
 
 impl Shared {
-    pub(super) fn start_expiry(
-        &self,
-        outside: &Outside,
-        raft: &RaftNode,
-        proposer: Proposer,
-    ) -> Task {
-        let expiry = Expiry { raft: raft.clone(), proposer, clock: outside.clock.clone() };
-        Task::spawn("old worker removal", |stop| async move {
-            stop.run_until_cancelled(expiry.run()).await;
-        })
+    pub(super) fn start_expiry(&self) {
+        let expiry = Expiry {
+            raft: self.raft.clone(),
+            proposer: self.proposer.clone(),
+            clock: self.outside.clock.clone(),
+        };
+        self.tasks.spawn_loop(Stage::Loops, "old worker removal", expiry.run());
     }
 }
 

@@ -3,14 +3,12 @@
 
 mod auth;
 
-use super::{Outside, Shared, Task};
-use crate::config::Config;
+use super::{Shared, Stage};
 use atelier_api::Leader as WayToLeader;
 use atelier_cluster::proposer::Proposer;
 use atelier_metrics::health::Health;
 use atelier_ports::Log;
 use atelier_proto::credentials::Fingerprint;
-use atelier_raft::RaftNode;
 use atelier_state::cluster::{ClusterChange, StorageReport};
 use atelier_state::regions::{REGION_LABEL, RegionsChange};
 use atelier_state::{
@@ -51,32 +49,23 @@ struct FirstStart {
     proposer: Proposer,
 }
 
-/// Creates a node's readiness, and the flag that holds it back if the node's log is empty.
-///
-/// Call it before the node serves Raft requests. A restart, as in a rolling upgrade, never waits.
-pub(super) async fn health(
-    raft: &RaftNode,
-    outside: &Outside,
-    draining: &watch::Sender<bool>,
-) -> (Health, watch::Sender<bool>) {
-    let forming = watch::Sender::new(!raft.is_initialized().await);
-    let health = Health {
-        raft: raft.status(),
-        engine: outside.engine.as_ref().map(|engine| engine.ready()),
-        draining: draining.subscribe(),
-        forming: Some(forming.subscribe()),
-    };
-    (health, forming)
-}
-
 impl Shared {
-    pub(super) fn start_first_start(
-        &self,
-        config: &Config,
-        outside: &Outside,
-        proposer: Proposer,
-        forming: watch::Sender<bool>,
-    ) -> Task {
+    /// Creates a node's readiness, and the flag that holds it back if the node's log is empty.
+    ///
+    /// Call it before the node serves Raft requests. A restart, as in a rolling upgrade, never waits.
+    pub(super) async fn health(&self) -> (Health, watch::Sender<bool>) {
+        let forming = watch::Sender::new(!self.raft.is_initialized().await);
+        let health = Health {
+            raft: self.raft.status(),
+            engine: self.outside.engine.as_ref().map(|engine| engine.ready()),
+            draining: self.phases.draining.subscribe(),
+            forming: Some(forming.subscribe()),
+        };
+        (health, forming)
+    }
+
+    pub(super) fn start_first_start(&self, forming: watch::Sender<bool>) {
+        let Shared { config, outside, .. } = self;
         let wanted = Wanted {
             node: NodeId(config.node),
             region: config.region.clone(),
@@ -92,16 +81,19 @@ impl Shared {
             }),
             features: outside.features,
         };
-        let start = FirstStart { wanted, leader: self.way_to_leader(config, outside), proposer };
-        Task::spawn("first start", |stop| async move {
-            let run = async {
-                let (keys, auth) = (start.apply_keys(), start.apply_auth());
-                tokio::join!(start.end_forming(&forming), keys, auth, start.report_storage())
-            };
-            stop.run_until_cancelled(run).await;
+
+        let start =
+            FirstStart { wanted, leader: self.way_to_leader(), proposer: self.proposer.clone() };
+        self.tasks.spawn_loop(Stage::Loops, "first start", async move {
+            tokio::join!(
+                start.end_forming(&forming),
+                start.apply_keys(),
+                start.apply_auth(),
+                start.report_storage()
+            );
             // Readiness can miss the last change of a flag whose sender is dropped.
-            stop.cancelled().await;
-        })
+            std::future::pending().await
+        });
     }
 }
 

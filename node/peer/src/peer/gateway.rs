@@ -1,29 +1,23 @@
 //! Composes the gateway, which serves clients and admits new members.
 
-use super::{Outside, Shared, raft_options};
+use super::Shared;
+use super::consensus::raft_options;
 use crate::config::Config;
 use atelier_api::{Examined, Gateway, GatewayParts, JoinAuth};
 use atelier_auth::{Authenticator, AuthenticatorParts};
 use atelier_cluster::peer_service::Door;
 use atelier_cluster::progress::ProgressFollower;
-use atelier_cluster::proposer::Proposer;
-use atelier_ports::maintenance::Upkeep;
+use atelier_ports::Log;
 use atelier_state::limits::UNFINISHED_BYTES_MAX;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 
 impl Shared {
     pub(super) fn gateway(
         &self,
-        config: &Config,
-        outside: &Outside,
-        proposer: Proposer,
-        [leaving, closing]: [&watch::Sender<bool>; 2],
-        upkeep: Arc<dyn Upkeep>,
         archiver: Option<Arc<atelier_backup::archive::Archiver>>,
     ) -> Gateway {
-        let leader = self.way_to_leader(config, outside);
+        let Shared { config, outside, .. } = self;
         let progress = ProgressFollower {
             cluster: config.cluster.clone(),
             board: self.board.clone(),
@@ -43,7 +37,7 @@ impl Shared {
         Gateway::new(GatewayParts {
             authenticator,
             log: self.log.clone(),
-            proposer,
+            proposer: self.proposer.clone(),
             lookout: self.lookout.clone(),
             progress,
             artifacts: self.artifacts.clone(),
@@ -51,12 +45,12 @@ impl Shared {
             models: self.models.clone(),
             awaited: self.awaited.clone(),
             relays: self.relays.clone(),
-            leader,
+            leader: self.way_to_leader(),
             clock: outside.clock.clone(),
             entropy: outside.entropy.clone(),
             metrics: self.metrics.clone(),
             tracer: self.tracer.clone(),
-            upkeep,
+            upkeep: self.log.clone(),
             archive: archiver.map(|archiver| archiver as _),
             examined: Examined {
                 data: outside.files.clone(),
@@ -68,8 +62,8 @@ impl Shared {
             },
             backups: self.backups.directory.clone().map(|backups| backups as _),
             bucket_backups: self.backups.bucket.clone().map(|backups| backups as _),
-            leaving: leaving.subscribe(),
-            closing: closing.subscribe(),
+            leaving: self.phases.leaving.subscribe(),
+            closing: self.phases.closing.subscribe(),
             attempts_max: config.jobs.attempts_max,
             unfinished_bytes_max: UNFINISHED_BYTES_MAX,
             hosts: config.listen.hosts.clone(),

@@ -1,10 +1,9 @@
 //! Composes a node's model store and the loops that follow the registry.
 
-use super::{Outside, Shared, Task};
+use super::{Outside, Shared, Stage};
 use crate::config::Config;
 use atelier_artifacts::models::{ModelParts, Models};
 use atelier_cluster::models::ModelLoops;
-use atelier_cluster::proposer::Proposer;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::Log;
 use atelier_ports::model_store::ModelStore;
@@ -38,25 +37,23 @@ pub(super) fn open(
 }
 
 impl Shared {
-    pub(super) fn model_store(&self, outside: &Outside) -> Option<Arc<dyn ModelStore>> {
-        outside.models.clone().or_else(|| Some(self.models.clone()?))
+    pub(super) fn model_store(&self) -> Option<Arc<dyn ModelStore>> {
+        self.outside.models.clone().or_else(|| Some(self.models.clone()?))
     }
 
-    pub(super) fn start_model_loops(
-        &self,
-        config: &Config,
-        outside: &Outside,
-        proposer: Proposer,
-    ) -> Option<Task> {
+    pub(super) fn start_model_loops(&self) {
+        let Shared { config, outside, .. } = self;
+        let Some(store) = self.model_store() else { return };
+
         let loops = ModelLoops {
             node: NodeId(config.node),
             log: self.log.clone(),
-            proposer,
+            proposer: self.proposer.clone(),
             engine: super::upstream::image_engine(config, outside),
-            store: self.model_store(outside)?,
+            store,
             artifacts: self.artifacts.clone(),
             clock: outside.clock.clone(),
         };
-        Some(Task::spawn("models", |stop| loops.run(stop)))
+        self.tasks.spawn(Stage::Loops, "models", |stop| loops.run(stop));
     }
 }

@@ -1,6 +1,6 @@
 //! Watches the peer's health and tells of each change: to gRPC health checks, the metrics, the log.
 
-use super::Task;
+use super::{Shared, Stage};
 use atelier_api::Gateway;
 use atelier_engine::port::Engine;
 use atelier_metrics::health::Health;
@@ -10,7 +10,6 @@ use atelier_proto::inference::v2::grpc_inference_service_server;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
@@ -33,11 +32,7 @@ impl Readiness {
     pub(super) async fn changed(&mut self) {
         let is_catching_up = !self.gateway.authenticator().has_caught_up();
         let poll = Duration::from_millis(if is_catching_up { 50 } else { 2_000 });
-        tokio::select! {
-            biased;
-            () = self.health.changed() => {}
-            () = self.gateway.clock().sleep(poll) => {}
-        }
+        self.gateway.clock().timeout(poll, self.health.changed()).await;
     }
 }
 
@@ -51,19 +46,22 @@ struct Observer {
     started: Arc<AtomicBool>,
 }
 
-pub(super) fn start(
-    readiness: Readiness,
-    engine: Option<Arc<dyn Engine>>,
-    metrics: Arc<Metrics>,
-    reporter: HealthReporter,
-    started: Arc<AtomicBool>,
-) -> Task {
-    let observer = Observer { readiness, engine, metrics, reporter, started };
-    Task::spawn("observer", |stop| observer.run(stop))
+impl Shared {
+    pub(super) fn start_observer(
+        &self,
+        readiness: Readiness,
+        reporter: HealthReporter,
+        started: Arc<AtomicBool>,
+    ) {
+        let engine = self.outside.engine.clone();
+        let observer =
+            Observer { readiness, engine, metrics: self.metrics.clone(), reporter, started };
+        self.tasks.spawn_loop(Stage::Loops, "observer", observer.run());
+    }
 }
 
 impl Observer {
-    async fn run(mut self, stop: CancellationToken) {
+    async fn run(mut self) {
         let mut told = None;
         loop {
             let reasons = self.readiness.reasons();
@@ -77,10 +75,7 @@ impl Observer {
                 self.metrics.engines_are(engine.engines());
                 self.metrics.set_cpu_fallback(engine.cpu_fallback().is_some());
             }
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = self.readiness.changed() => {}
-            }
+            self.readiness.changed().await;
         }
     }
 

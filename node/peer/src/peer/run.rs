@@ -1,31 +1,22 @@
-//! The life of the daemon's process: signals, the engines' children, readiness told to the outside.
+//! Runs a node's process from its start to its exit.
+//!
+//! | State | Event | Result |
+//! |---|---|---|
+//! | starting | a signal | exit at once |
+//! | serving | a signal | stopping |
+//! | serving | the node was removed, or the cluster recovered without it | [`RunError::GivenUp`] |
+//! | serving | a background task fails | [`RunError::GivenUp`], at once |
+//! | stopping | the graceful shutdown ends | exit |
+//! | stopping | a second signal | [`RunError::Impatient`] |
 
 use super::notify::{READY, STOPPING, notify};
 use super::{
-    Instruments, Listeners, Outside, Peer, Signals, StartError, TASK_END_MAX, WorkerSetup,
-    run_worker,
+    Instruments, Listeners, Outside, Peer, Place, Signals, Stage, StartError, TaskSet, WorkerSetup,
+    engines, run_worker,
 };
 use crate::config::{Config, LogFormat};
-use atelier_engine::gpu::Cards;
-use atelier_engine::port::Engine;
-use atelier_engine::process::child::ChildCommand;
-use atelier_engine::process::{ChildEngine, ChildSettings, Fleet, OwnCards};
-use futures_util::future::join_all;
+use atelier_ports::tasks::TaskFailure;
 use std::io::Write;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
-
-/// One engine: where it draws, and what starts its process.
-pub struct Place {
-    /// The device as the log names it, for example `cuda:1` or `cpu`.
-    pub device: String,
-    /// The card that nobody else draws on, as `CUDA_VISIBLE_DEVICES` names it; none on the processor.
-    pub card: Option<String>,
-    /// Makes the command of the process.
-    pub command: ChildCommand,
-}
 
 /// Why the daemon ended other than by leaving in good order.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +24,8 @@ pub enum RunError {
     /// The peer did not start.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The cluster goes on without this peer: it was removed, or the cluster was recovered.
+    /// The cluster goes on without this peer: it was removed, the cluster was recovered, or one of
+    /// its background tasks failed.
     #[error("{0}")]
     GivenUp(String),
     /// A second signal came while the peer was leaving.
@@ -45,11 +37,12 @@ pub enum RunError {
 
 /// Runs a peer until a signal asks it to leave.
 ///
-/// Each of `places` gets an engine, and as many jobs are drawn at a time; there are none on a witness. An
+/// Each of `places` gets an engine, and as many jobs run at a time; there are none on a witness. An
 /// ephemeral worker's configuration must have passed through [`super::claim_directory`], and is run by [`run_worker`].
 ///
 /// # Errors
-/// - [`RunError::Start`]: mend what the text says.
+/// - [`RunError::Start`]: the text has the remedy.
+/// - [`RunError::GivenUp`]: the text has the cause.
 /// - [`RunError::Impatient`]: it was ended in the middle of leaving.
 pub async fn run(
     config: Config,
@@ -60,48 +53,51 @@ pub async fn run(
     if config.ephemeral {
         return run_worker(config, WorkerSetup::default(), signals, places, instruments).await;
     }
+
     tracing::info!(
         node = config.node,
         version = env!("CARGO_PKG_VERSION"),
         configuration = config.effective(),
         "starting"
     );
-    // Before the model is loaded: an address that is taken is told at once.
+
+    // Before the model is loaded, so that an address in use is reported at once.
     let listeners = Listeners::bind(&config)?;
-    let engine_end = CancellationToken::new();
-    let settings = child_settings(&config);
-    let (engine, keepers) = start_engines(places, settings, instruments.cards.clone(), &engine_end);
-    let mut outside = tokio::select! {
-        outside = Outside::open(&config, engine) => outside?,
-        name = signals.next() => {
-            told_to_leave(name);
-            return Ok(());
-        }
+    let engine_tasks = TaskSet::default();
+    let engine = engines::start(&engine_tasks, &config, places, instruments.cards.clone());
+
+    let start = async {
+        let outside = Outside { instruments, ..Outside::open(&config, engine).await? };
+        Peer::start(&config, outside, Some(listeners)).await
     };
-    outside.instruments = instruments;
     let peer = tokio::select! {
-        peer = Peer::start(&config, outside, Some(listeners)) => peer?,
-        name = signals.next() => {
-            told_to_leave(name);
-            return Ok(());
-        }
+        peer = start => peer?,
+        () = signals.shutdown_requested() => return Ok(()),
     };
-    let name = tokio::select! {
-        name = signals.next() => name,
+
+    tokio::select! {
+        () = signals.shutdown_requested() => {}
         why = peer.given_up() => {
-            engine_end.cancel();
-            peer.abandon().await;
+            tokio::join!(engine_tasks.stop(Stage::Engines), peer.abandon());
             return Err(RunError::GivenUp(why));
         }
+        // A graceful shutdown could wait for the failed task, and a crash loses nothing.
+        failure = peer.failed() => return Err(task_failed(&failure)),
+        failure = engine_tasks.failures.first() => return Err(task_failed(&failure)),
         never = announce(&peer, &config) => match never {},
-    };
-    told_to_leave(name);
+    }
+
     notify(STOPPING);
     let leave = async {
         peer.stop().await;
-        end_engines(engine_end, keepers).await;
+        engine_tasks.stop(Stage::Engines).await;
     };
     unless_interrupted(leave, &mut signals).await
+}
+
+fn task_failed(failure: &TaskFailure) -> RunError {
+    tracing::error!(error = %failure, "this node must stop");
+    RunError::GivenUp(failure.to_string())
 }
 
 /// Waits for a shutdown, unless a second signal comes first.
@@ -118,37 +114,7 @@ pub(super) async fn unless_interrupted(
     }
 }
 
-/// Starts an engine at each place, and makes one of them all; join the tasks when they were told to end.
-pub(super) fn start_engines(
-    places: Vec<Place>,
-    settings: ChildSettings,
-    cards: Option<Arc<dyn Cards>>,
-    end: &CancellationToken,
-) -> (Option<Arc<dyn Engine>>, Vec<JoinHandle<()>>) {
-    let names: Vec<String> = places.iter().filter_map(|place| place.card.clone()).collect();
-    let start = |Place { device, card: _, command }: Place| {
-        let _span = tracing::info_span!("engine", %device).entered();
-        let (engine, keeper) = ChildEngine::spawn(command, settings.clone(), end.clone());
-        (engine as Arc<dyn Engine>, keeper)
-    };
-    let (engines, mut tasks): (Vec<_>, Vec<_>) = places.into_iter().map(start).unzip();
-    if engines.is_empty() {
-        return (None, tasks);
-    }
-    let cards = cards.filter(|_| !names.is_empty());
-    let (fleet, task) = Fleet::spawn(engines, cards.map(|cards| OwnCards { cards, names }));
-    tasks.push(task);
-    (Some(fleet), tasks)
-}
-
-pub(super) async fn end_engines(end: CancellationToken, keepers: Vec<JoinHandle<()>>) {
-    end.cancel();
-    if tokio::time::timeout(TASK_END_MAX, join_all(keepers)).await.is_err() {
-        tracing::warn!("an engine process did not exit in time");
-    }
-}
-
-/// Tells the outside once that the peer is ready, and then waits for ever.
+/// Announces the first readiness to systemd and on standard output, and never returns.
 async fn announce(peer: &Peer, config: &Config) -> std::convert::Infallible {
     peer.ready().await;
     notify(READY);
@@ -173,25 +139,12 @@ fn say(line: &str) {
     let _ = stdout.write_all(line.as_bytes()).and_then(|()| stdout.flush());
 }
 
-pub(super) fn told_to_leave(signal: &'static str) {
-    tracing::info!(signal, "shutdown requested");
-}
-
-pub(super) fn child_settings(config: &Config) -> ChildSettings {
-    ChildSettings {
-        silence: Duration::from_millis(config.engine.silence_ms),
-        silence_steps: config.engine.silence_steps,
-        start_failures_max: config.engine.start_retries.max(1),
-        has_configured_model: config.engine.names_a_model(),
-        ..ChildSettings::default()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use rustix::process::{Pid, Signal, kill_process};
     use std::net::SocketAddr;
+    use std::time::Duration;
     use tokio::net::UnixDatagram;
     use tokio::process::Command;
 

@@ -1,7 +1,7 @@
 //! A member's periodic checks: a learner requests promotion, and a removed node stops.
 
-use super::Task;
-use super::bootstrap::{goes_on, greet, remember};
+use super::bootstrap::{goes_on, greet, others_of, remember};
+use super::{Shared, Stage};
 use atelier_api::Leader as WayToLeader;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::members::Change;
@@ -21,49 +21,62 @@ const LINEAGE_LOOKS: u32 = 5;
 const PROMOTE_MAX: Duration = Duration::from_secs(10);
 
 /// What the task looks at.
-pub(super) struct Standing {
-    pub(super) raft: RaftNode,
-    pub(super) leader: WayToLeader,
-    pub(super) lines: Arc<Lines>,
-    pub(super) clock: Arc<dyn Clock>,
-    pub(super) store: Arc<dyn Store>,
-    pub(super) cluster: String,
+struct Standing {
+    raft: RaftNode,
+    leader: WayToLeader,
+    lines: Arc<Lines>,
+    clock: Arc<dyn Clock>,
+    store: Arc<dyn Store>,
+    cluster: String,
     /// Where the others of its configuration are dialled.
-    pub(super) others: Vec<String>,
+    others: Vec<String>,
     /// It asks for a vote, unless it had one: an operator who took it must not find it back after a restart.
-    pub(super) promote: bool,
+    promote: bool,
     /// Cancelled once each member was asked, and none has said that this peer must end. Nothing is proposed before.
-    pub(super) admitted: CancellationToken,
+    admitted: CancellationToken,
     /// Told why this peer must end.
-    pub(super) given_up: watch::Sender<Option<String>>,
+    given_up: watch::Sender<Option<String>>,
 }
 
-pub(super) fn start(standing: Standing) -> Task {
-    Task::spawn("standing", |stop| standing.run(stop))
+impl Shared {
+    /// Returns a receiver that gets the reason if this node must stop.
+    pub(super) fn start_self_check(&self) -> watch::Receiver<Option<String>> {
+        let Shared { config, outside, .. } = self;
+        let (given_up, reason) = watch::channel(None);
+        let standing = Standing {
+            raft: self.raft.clone(),
+            leader: self.way_to_leader(),
+            lines: self.lines.clone(),
+            clock: outside.clock.clone(),
+            cluster: config.cluster.clone(),
+            others: others_of(config),
+            promote: config.promote,
+            store: outside.store.clone(),
+            admitted: self.admitted.clone(),
+            given_up,
+        };
+
+        self.tasks.spawn_loop(Stage::Loops, "standing", standing.run());
+        reason
+    }
 }
 
 impl Standing {
-    async fn run(self, stop: CancellationToken) {
+    async fn run(self) {
         let mut looks = 0;
         let (mut asks, mut told) = (self.promote, false);
-        let watch = async {
-            if self.may_go_on(&self.unasked().await).await {
-                self.admitted.cancel();
+        if self.may_go_on(&self.unasked().await).await {
+            self.admitted.cancel();
+        }
+        loop {
+            self.clock.sleep(PAUSE).await;
+            if asks {
+                asks = !self.has_a_vote(&mut told).await;
             }
-            loop {
-                self.clock.sleep(PAUSE).await;
-                if asks {
-                    asks = !self.has_a_vote(&mut told).await;
-                }
-                if looks % LINEAGE_LOOKS == 0 {
-                    self.look_whether_it_goes_on(looks > 0).await;
-                }
-                looks = looks.wrapping_add(1);
+            if looks % LINEAGE_LOOKS == 0 {
+                self.look_whether_it_goes_on(looks > 0).await;
             }
-        };
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = watch => {}
+            looks = looks.wrapping_add(1);
         }
     }
 

@@ -6,15 +6,14 @@
 mod grpc_connections;
 
 use super::grpc_health::health;
-use super::{StartError, Task};
-use crate::config::{Config, Listen};
+use super::observer::Readiness;
+use super::{Shared, Stage, StartError, bootstrap};
+use crate::config::Config;
 use atelier_api::Gateway;
 use atelier_api::limits::guarded_body::kept_while_read;
-use atelier_api::mute::{Mute, drop_grpc_while_muted, drop_http_while_muted};
+use atelier_api::mute::{drop_grpc_while_muted, drop_http_while_muted};
 use atelier_api::traced::traced;
-use atelier_artifacts::Artifacts;
-use atelier_artifacts::models::Models;
-use atelier_cluster::peer_service::PeerService;
+use atelier_cluster::peer_service::{PeerService, PeerServiceParts};
 use atelier_cluster::proposer::COMMANDS_TOGETHER_MAX;
 use atelier_fleet::service::WorkerService;
 use atelier_http::{
@@ -22,6 +21,7 @@ use atelier_http::{
 };
 use atelier_net::grpc_server::grpc_server;
 use atelier_net::tls::Tls;
+use atelier_ports::Log;
 use atelier_proto::DESCRIPTORS;
 use atelier_proto::client::v1::atelier_server::AtelierServer;
 use atelier_proto::client::v1::auth_server::AuthServer;
@@ -36,8 +36,6 @@ use atelier_proto::client::v1::pools_server::PoolsServer;
 use atelier_proto::client::v1::regions_server::RegionsServer;
 use atelier_proto::client::v1::worker_tokens_server::WorkerTokensServer;
 use atelier_proto::peer::v1::credentials_server::CredentialsServer;
-use atelier_proto::peer::v1::raft_server::RaftServer;
-use atelier_raft::RaftService;
 use atelier_state::limits::{PARAMETERS_BYTES_MAX, TEXT_BYTES_MAX};
 use atelier_upstream::RelayService;
 use axum::middleware::{from_fn, from_fn_with_state};
@@ -73,38 +71,17 @@ pub struct Listeners {
     pub http: TcpListener,
 }
 
-/// What is served.
-pub(super) struct Services {
-    pub(super) raft: RaftServer<RaftService>,
-    pub(super) peer: PeerService,
-    pub(super) relay: RelayService,
-    pub(super) workers: WorkerService,
-    pub(super) models: Option<Arc<Models>>,
-    pub(super) artifacts: Arc<Artifacts>,
-    /// The addresses of the other nodes in the configuration.
-    pub(super) peers: Vec<String>,
-    pub(super) gateway: Arc<Gateway>,
-    pub(super) probes: Probes,
-    pub(super) listen: Listen,
-    /// None where both listeners speak plain.
-    pub(super) tls: Option<Arc<Tls>>,
-}
-
 /// The running servers.
 pub(super) struct Servers {
     pub(super) routes: Routes,
     pub(super) front: HttpState,
     pub(super) sockets: Option<Sockets>,
-    policy: Task,
-    workers: Task,
 }
 
-/// Where something listens, and what.
+/// The bound addresses.
 pub(super) struct Sockets {
     pub(super) grpc_address: SocketAddr,
     pub(super) http_address: SocketAddr,
-    grpc: Task,
-    http: Task,
 }
 
 impl Listeners {
@@ -127,93 +104,102 @@ pub(super) fn bind(key: &'static str, address: SocketAddr) -> Result<TcpListener
     })
 }
 
-/// Serves both listeners, where there are any, until [`Servers::end`].
-pub(super) fn start(
-    listeners: Option<Listeners>,
-    services: Services,
-) -> Result<(Servers, HealthReporter), StartError> {
-    let Services {
-        raft,
-        peer,
-        relay,
-        workers,
-        models,
-        artifacts,
-        peers: others,
-        gateway,
-        probes,
-        listen,
-        tls,
-    } = services;
-    let credentials = CredentialsServer::from_arc(gateway.clone());
-    let mut peers = Routes::new(raft).add_service(peer.server()).add_service(credentials);
-    peers = peers.add_service(artifacts.inventory_server());
-    if let Some(models) = models {
-        peers = peers.add_service(models.server());
-    }
-    let front = HttpState::new(gateway.clone(), probes);
-    let front = front.with_access(listen.cors_origins, listen.trusted_proxies);
-    let mute = gateway.mute_state();
-    let (routes, reporter) = routes(peers, relay, workers.clone(), gateway.clone(), front.clone())?;
-    let open = listeners.map(|listeners| open(listeners, tls, routes.clone(), front.clone(), mute));
-    let sockets = open.transpose()?;
-    let policy = Task::spawn("access policy", |stop| async move {
-        stop.run_until_cancelled(gateway.track_policy(&others)).await;
-    });
-    let workers = Task::spawn("workers", |stop| workers.run(stop));
-    Ok((Servers { routes, front, sockets, policy, workers }, reporter))
-}
-
-fn open(
-    listeners: Listeners,
-    tls: Option<Arc<Tls>>,
-    routes: Routes,
-    front: HttpState,
-    mute: Mute,
-) -> Result<Sockets, StartError> {
-    let Listeners { grpc, http } = listeners;
-    let local = |key, listener: &TcpListener| {
-        let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
-        let address = listener.local_addr();
-        address.map_err(|error| StartError::Listen { key, address: unknown, error })
-    };
-    let (grpc_address, http_address) = (local("listen.grpc", &grpc)?, local("listen.http", &http)?);
-    let router = grpc_server().add_routes(routes);
-    let shown = tls.clone();
-    let grpc = Task::spawn("gRPC server", |stop| serve_grpc(router, grpc, shown, stop));
-    let pages = http_router(front.clone(), mute);
-    let http = Task::spawn("HTTP server", |stop| async move {
-        tokio::select! {
-            () = serve_http(pages, http, tls, stop) => {}
-            () = front.confirm_quorum() => {}
+impl Shared {
+    /// Builds the gRPC and HTTP services, and serves them on the listeners, if there are any.
+    pub(super) fn start_servers(
+        &self,
+        listeners: Option<Listeners>,
+        readiness: &Readiness,
+    ) -> Result<Servers, StartError> {
+        let gateway = readiness.gateway.clone();
+        let mut peers = Routes::new(self.raft.service())
+            .add_service(self.peer_service(&gateway).server())
+            .add_service(CredentialsServer::from_arc(gateway.clone()))
+            .add_service(self.artifacts.clone().inventory_server());
+        if let Some(models) = self.models.clone() {
+            peers = peers.add_service(models.server());
         }
-    });
-    Ok(Sockets { grpc_address, http_address, grpc, http })
-}
 
-pub(super) fn http_router(front: HttpState, mute: Mute) -> axum::Router {
-    atelier_http::router(front).layer(from_fn_with_state(mute, drop_http_while_muted))
-}
+        let probes = Probes {
+            health: readiness.health.clone(),
+            view: self.log.view(),
+            metrics: self.metrics.clone(),
+            clock: self.outside.clock.clone(),
+            started: Arc::default(),
+        };
+        let listen = self.config.listen.clone();
+        let mut front = HttpState::new(gateway.clone(), probes)
+            .with_access(listen.cors_origins, listen.trusted_proxies);
+        front.is_stalled = self.is_stalled.clone();
 
-impl Servers {
-    /// Starts the loop that delivers webhooks, whose bodies are those of the HTTP API.
-    pub(super) fn start_webhooks(&self, line: Option<atelier_ports::Line>) -> Task {
-        let deliver = atelier_http::deliver_webhooks(self.front.clone(), line);
-        Task::spawn("webhooks", |stop| async move {
-            stop.run_until_cancelled(deliver).await;
+        let workers = self.worker_service(&gateway);
+        let (routes, reporter) =
+            routes(peers, self.relay_service(), workers.clone(), gateway.clone(), front.clone())?;
+        let sockets = match listeners {
+            Some(listeners) => Some(self.listen(listeners, routes.clone(), front.clone())?),
+            None => None,
+        };
+
+        let others = bootstrap::others_of(&self.config);
+        let track_policy = async move { gateway.track_policy(&others).await };
+        self.tasks.spawn_loop(Stage::Servers, "access policy", track_policy);
+        self.tasks.spawn(Stage::Servers, "workers", |stop| workers.run(stop));
+        self.start_observer(readiness.clone(), reporter, front.probes.started.clone());
+
+        Ok(Servers { routes, front, sockets })
+    }
+
+    fn listen(
+        &self,
+        Listeners { grpc, http }: Listeners,
+        routes: Routes,
+        front: HttpState,
+    ) -> Result<Sockets, StartError> {
+        let local = |key, listener: &TcpListener| {
+            let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
+            let address = listener.local_addr();
+            address.map_err(|error| StartError::Listen { key, address: unknown, error })
+        };
+        let grpc_address = local("listen.grpc", &grpc)?;
+        let http_address = local("listen.http", &http)?;
+
+        let tls = &self.outside.tls;
+        self.tasks.spawn(Stage::Servers, "gRPC server", |stop| {
+            serve_grpc(grpc_server().add_routes(routes), grpc, tls.clone(), stop)
+        });
+        self.tasks.spawn(Stage::Servers, "HTTP server", |stop| {
+            serve_http(http_router(&front), http, tls.clone(), stop)
+        });
+        let confirm_quorum = async move { front.confirm_quorum().await };
+        self.tasks.spawn_loop(Stage::Servers, "quorum check", confirm_quorum);
+
+        Ok(Sockets { grpc_address, http_address })
+    }
+
+    fn peer_service(&self, gateway: &Arc<Gateway>) -> PeerService {
+        let Shared { config, outside, .. } = self;
+        PeerService::new(PeerServiceParts {
+            door: super::gateway::door(config, gateway),
+            promote: config.promote,
+            cluster: config.cluster.clone(),
+            log: self.log.clone(),
+            members: self.log.clone(),
+            liveness: self.liveness.clone(),
+            board: self.board.clone(),
+            artifacts: self.artifacts.clone(),
+            checkpoints: self.checkpoints.clone(),
+            awaited: self.awaited.clone(),
+            clock: outside.clock.clone(),
+            engine: outside.engine.as_ref().map(|engine| engine.ready()),
         })
+        .with_shared_config(config.shared_values())
+        .with_engine(outside.engine.clone())
     }
+}
 
-    /// Lets nobody in any more, and waits for those within, not for long.
-    pub(super) async fn end(self) {
-        self.policy.end().await;
-        self.workers.end().await;
-        let Some(Sockets { grpc, http, .. }) = self.sockets else { return };
-        grpc.stop.cancel();
-        http.stop.cancel();
-        grpc.end().await;
-        http.end().await;
-    }
+pub(super) fn http_router(front: &HttpState) -> axum::Router {
+    let muted = from_fn_with_state(front.gateway.mute_state(), drop_http_while_muted);
+    atelier_http::router(front.clone()).layer(muted)
 }
 
 fn routes(

@@ -1,12 +1,12 @@
 //! Shuts a node down gracefully, so that the cluster and its clients lose nothing.
 
-use super::Peer;
+use super::consensus::transfer_leadership;
+use super::{Peer, Stage};
 use atelier_ports::{Clock, Log};
-use atelier_raft::{RaftNode, TransferError};
+use atelier_raft::RaftNode;
 use std::time::Duration;
+use tokio::sync::watch;
 
-/// How long a leader that leaves waits for its heir; a transfer takes some milliseconds.
-const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// Between two looks at the calls that are still held.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// For the remaining requests of served models to notice the shutdown and report it to their clients.
@@ -15,58 +15,71 @@ const RELAYS_END_MAX: Duration = Duration::from_secs(2);
 /// passes each 503 on until its health check has failed, which takes up to 1.2 s.
 const SERVED_PAUSE_MS_MIN: u64 = 2_000;
 
+/// The phases of a shutdown, which become true in this order.
+#[derive(Default)]
+pub(super) struct Phases {
+    /// The node is not ready, but still serves.
+    pub(super) draining: watch::Sender<bool>,
+    /// It refuses new requests.
+    pub(super) leaving: watch::Sender<bool>,
+    /// It ends the open requests.
+    pub(super) closing: watch::Sender<bool>,
+}
+
 impl Peer {
     /// Leaves in good order: not ready any more, then no new calls and no leader, then no leases, then no calls at all.
     pub async fn stop(self) {
-        self.draining.send_replace(true);
+        self.phases.draining.send_replace(true);
         tracing::info!("shutting down");
         // It serves as ever meanwhile: a balancer needs a while to look away.
         let has_served_models = !self.servers.front.gateway.served_models().is_empty();
         let pause_ms_min = if has_served_models { SERVED_PAUSE_MS_MIN } else { 0 };
         self.clock.sleep(Duration::from_millis(self.shutdown.pause_ms.max(pause_ms_min))).await;
-        self.leaving.send_replace(true);
+
+        self.phases.leaving.send_replace(true);
         self.hand_over().await;
+
         // The supervisor gives its leases back through the proposer, which goes through Raft; so
         // whoever is needed ends later.
         let (clock, front) = (self.clock.as_ref(), &self.servers.front);
         let hold = Duration::from_millis(self.shutdown.hold_ms);
         let deadline = clock.now() + hold;
-        self.supervisor.end_after(hold).await;
+        self.tasks.stop_with_grace(Stage::Worker, hold).await;
+
         // Our own clients go on at another peer at once. Those of the dialects know one address, and repeat no stream.
         let is_relaying = || !front.gateway.relays().is_empty();
         let awaits_images = || self.awaited.has_calls() && others_draw(&self.raft);
         stay(clock, deadline, || awaits_images() || is_relaying()).await;
-        self.closing.send_replace(true);
+
+        self.phases.closing.send_replace(true);
         let is_ending_relays = || is_relaying() || front.gateway.has_open_meters();
         stay(clock, clock.now() + RELAYS_END_MAX, is_ending_relays).await;
+
         // Every call has its answer now, and a large one takes a while to be read.
         stay(clock, deadline, || front.open_calls() > 0 || front.is_linked()).await;
         if let calls @ 1.. = front.open_calls() {
             tracing::warn!(calls, "aborting requests still open after shutdown.hold_ms");
         }
-        for task in self.loops {
-            task.end().await;
-        }
-        self.proposer.end().await;
+
+        self.tasks.stop(Stage::Loops).await;
+        self.tasks.stop(Stage::Proposer).await;
         // While calls under way end, the log still follows; what came to a stopped Raft would only
         // be an error in two logs.
-        self.servers.end().await;
+        self.tasks.stop(Stage::Servers).await;
         self.raft.shutdown().await;
         tracing::info!("shutdown complete");
     }
 
     /// Ends at once, since the cluster goes on without this peer: whatever it accepted now, nobody would keep.
     pub async fn abandon(self) {
-        for flag in [&self.draining, &self.leaving, &self.closing] {
+        for flag in [&self.phases.draining, &self.phases.leaving, &self.phases.closing] {
             flag.send_replace(true);
         }
         // Its leases are nobody's any more, so it has nothing to give back.
-        self.supervisor.handle.abort();
-        self.proposer.end().await;
-        self.servers.end().await;
-        for task in self.loops {
-            task.end().await;
-        }
+        self.tasks.abort(Stage::Worker);
+        self.tasks.stop(Stage::Proposer).await;
+        self.tasks.stop(Stage::Servers).await;
+        self.tasks.stop(Stage::Loops).await;
         self.raft.shutdown().await;
     }
 
@@ -77,20 +90,11 @@ impl Peer {
         if !status.is_leader || !status.quorum_acked {
             return;
         }
-        let mut avoided = self.raft.view_handle().get().unfit_to_lead();
-        let (now, liveness) = (self.clock.now(), self.liveness.get());
-        avoided.extend(status.voters.iter().filter(|node| !liveness.is_alive(now, **node)));
-        // Where all leave at once the heir leaves too, and nobody takes over.
-        let begun = self.clock.now();
-        match tokio::time::timeout(HAND_OVER_MAX, self.raft.hand_over(&avoided)).await {
-            Ok(Ok(leader)) => {
-                let elapsed_ms = self.clock.now().saturating_sub(begun).as_millis();
-                tracing::info!(leader = leader.0, elapsed_ms, "transferred leadership");
-            }
-            Ok(Err(TransferError::NoHeir | TransferError::Silent(_))) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "leadership transfer failed"),
-            Err(_) => tracing::warn!("leadership transfer timed out"),
-        }
+
+        let now = self.clock.now();
+        let liveness = self.liveness.get();
+        let unresponsive = status.voters.into_iter().filter(|node| !liveness.is_alive(now, *node));
+        transfer_leadership(&self.raft, &*self.clock, unresponsive).await;
     }
 }
 

@@ -29,6 +29,12 @@ impl Signals {
         })
     }
 
+    /// Waits for a signal, and logs it.
+    pub(super) async fn shutdown_requested(&mut self) {
+        let signal = self.next().await;
+        tracing::info!(signal, "shutdown requested");
+    }
+
     /// Waits for the next one and says which it was.
     ///
     /// # Cancel safety

@@ -1,9 +1,9 @@
 //! Composes the engine of a node that forwards requests to an upstream.
 
-use super::{Outside, Shared, StartError, Task};
+use super::{Outside, Shared, Stage, StartError};
 use crate::config::Config;
 use atelier_engine::port::Engine;
-use atelier_ports::Line;
+use atelier_ports::{Line, Log};
 use atelier_state::NodeId;
 use atelier_upstream::{Origins, PoolEngine, PoolSettings, RelayService, Upstream, UpstreamEngine};
 use std::sync::Arc;
@@ -45,17 +45,13 @@ pub(super) fn image_engine(config: &Config, outside: &Outside) -> Option<Arc<dyn
 
 impl Shared {
     /// Makes the upstream the node's engine, and starts its health checks and its command.
-    pub(super) fn start_upstream(
-        &self,
-        config: &Config,
-        outside: &mut Outside,
-        client: Client,
-    ) -> Task {
+    pub(super) fn start_upstream(&mut self, client: Client) {
+        let Shared { config, outside, .. } = self;
         let upstream = match client {
             Client::Relay(upstream) => upstream,
             Client::Pool(engine) => {
                 outside.engine = Some(engine.clone());
-                return Task::spawn("upstream", |stop| engine.supervise(stop));
+                return self.tasks.spawn(Stage::Loops, "upstream", |stop| engine.supervise(stop));
             }
         };
         let status = self.log.status();
@@ -67,10 +63,10 @@ impl Shared {
             address_of: Box::new(move |node| status.borrow().addresses.get(&node).cloned()),
         };
         outside.engine = Some(Arc::new(UpstreamEngine { upstream: upstream.clone(), origins }));
-        Task::spawn("upstream", |stop| upstream.run(stop))
+        self.tasks.spawn(Stage::Loops, "upstream", |stop| upstream.run(stop));
     }
 
-    pub(super) fn relay_service(&self, config: &Config) -> RelayService {
-        RelayService { cluster: config.cluster.clone(), relays: self.relays.clone() }
+    pub(super) fn relay_service(&self) -> RelayService {
+        RelayService { cluster: self.config.cluster.clone(), relays: self.relays.clone() }
     }
 }

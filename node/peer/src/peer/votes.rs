@@ -4,8 +4,7 @@
 
 mod keeper;
 
-use super::{Outside, Shared, Task, lease};
-use crate::config::Config;
+use super::{Shared, Stage};
 use atelier_cluster::liveness::LivenessTable;
 use atelier_cluster::proposer::Proposer;
 use atelier_ports::{Clock, Log};
@@ -28,21 +27,18 @@ struct Votes {
 }
 
 impl Shared {
-    pub(super) fn start_vote_keeper(
-        &self,
-        config: &Config,
-        outside: &Outside,
-        raft: &RaftNode,
-        proposer: Proposer,
-    ) -> Task {
-        let (liveness, clock) = (self.liveness.clone(), outside.clock.clone());
-        let votes = Votes { raft: raft.clone(), liveness, proposer, clock };
+    pub(super) fn start_vote_keeper(&self) {
+        let votes = Votes {
+            raft: self.raft.clone(),
+            liveness: self.liveness.clone(),
+            proposer: self.proposer.clone(),
+            clock: self.outside.clock.clone(),
+        };
+
         // A node that is shutting down still answers Raft, and counts as alive for one more lease
         // time. It must not get leadership back.
-        let keeper = Keeper::new(config.witness, lease(config) + CHECK_INTERVAL);
-        Task::spawn("vote keeper", |stop| async move {
-            stop.run_until_cancelled(votes.run(keeper)).await;
-        })
+        let keeper = Keeper::new(self.config.witness, self.liveness.lease() + CHECK_INTERVAL);
+        self.tasks.spawn_loop(Stage::Loops, "vote keeper", votes.run(keeper));
     }
 }
 

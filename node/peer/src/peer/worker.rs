@@ -6,12 +6,15 @@ mod probes;
 
 use super::bootstrap::check_model;
 use super::notify::{READY, STOPPING, notify};
-use super::run::{self, Place, RunError};
-use super::{Instruments, OriginError, Signals, StartError, certificates, models, upstream};
+use super::run::{self, RunError};
+use super::{
+    Instruments, OriginError, Place, Signals, Stage, StartError, TaskSet, certificates, engines,
+    models, upstream,
+};
 use crate::config::Config;
 use access::Access;
 use atelier_engine::port::Engine;
-use atelier_fleet::client::{ModelFiles, RemoteWorker, WorkerOptions, WorkerParts};
+use atelier_fleet::client::{ModelFiles, RemoteWorker, WorkerEnd, WorkerOptions, WorkerParts};
 use atelier_metrics::metered::MeteredEngine;
 use atelier_metrics::metrics::Metrics;
 use atelier_net::system::{SystemClock, SystemEntropy};
@@ -22,7 +25,6 @@ use probes::Probes;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 /// The interval at which the probes are updated while the worker is not ready.
@@ -40,13 +42,14 @@ pub struct WorkerSetup {
     pub gpu: String,
 }
 
-/// A worker's process, apart from its engine processes and signals.
+/// A worker's process.
 struct Process {
     config: Config,
     engine: Option<Arc<dyn Engine>>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
     probes: Probes,
+    tasks: TaskSet,
 }
 
 /// Runs an ephemeral worker until a signal asks it to leave, or it cannot go on.
@@ -56,8 +59,8 @@ struct Process {
 ///
 /// # Errors
 /// - [`RunError::Start`]: it did not join; the text has the remedy.
-/// - [`RunError::GivenUp`]: it was removed, lost the cluster, was refused by its pool, or its
-///   engines are unfit.
+/// - [`RunError::GivenUp`]: it was removed, lost the cluster, was refused by its pool, its
+///   engines are unfit, or a background task failed.
 /// - [`RunError::Impatient`]: a second signal interrupted the hand-over.
 pub async fn run_worker(
     config: Config,
@@ -72,46 +75,40 @@ pub async fn run_worker(
     let access = Access::open(&config, setup.token.as_ref()).await?;
     let metrics = Arc::new(Metrics::new(&config.data, instruments.cards.clone()));
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    let probes = Probes::start(&config, &access, metrics.clone()).await?;
-    let _renewal = access
-        .tls
-        .clone()
-        .map(|tls| certificates::start(None, tls, metrics.clone(), clock.clone()));
+
+    let tasks = TaskSet::default();
+    let probes = Probes::start(&tasks, &config, &access, metrics.clone()).await?;
+    if let Some(tls) = access.tls.clone() {
+        let renew = certificates::run(None, tls, metrics.clone(), clock.clone());
+        tasks.spawn_loop(Stage::Loops, "certificates", renew);
+    }
 
     tokio::select! {
         checked = gpu_check::run(&mut places) => checked?,
-        name = signals.next() => {
-            run::told_to_leave(name);
-            return Ok(());
-        }
+        () = signals.shutdown_requested() => return Ok(()),
     }
 
-    let engine_end = CancellationToken::new();
-    let (settings, cards) = (run::child_settings(&config), instruments.cards.clone());
-    let (engine, keepers) = match pool {
+    let engine = match pool {
         Some(pool) => {
-            let supervisor = tokio::spawn(pool.clone().supervise(engine_end.clone()));
-            (Some(pool as Arc<dyn Engine>), vec![supervisor])
+            tasks.spawn(Stage::Engines, "upstream", |stop| pool.clone().supervise(stop));
+            Some(pool as Arc<dyn Engine>)
         }
-        None => run::start_engines(places, settings, cards, &engine_end),
+        None => engines::start(&tasks, &config, places, instruments.cards.clone()),
     };
-    let end_engines = run::end_engines(engine_end, keepers);
-    let process = Process { config, engine, metrics, clock, probes };
+
+    let process = Process { config, engine, metrics, clock, probes, tasks };
     let joined = tokio::select! {
         joined = process.join(&access, setup.gpu, &instruments) => joined,
-        name = signals.next() => {
-            run::told_to_leave(name);
-            return Ok(());
-        }
+        () = signals.shutdown_requested() => return Ok(()),
     };
     let worker = match joined {
         Ok(worker) => worker,
         Err(error) => {
-            end_engines.await;
+            process.tasks.stop(Stage::Engines).await;
             return Err(error.into());
         }
     };
-    serve(&process, worker, signals, end_engines).await
+    serve(&process, worker, signals).await
 }
 
 /// Waits for a signal or the worker's end, and then stops the worker and its engines.
@@ -119,21 +116,20 @@ async fn serve(
     process: &Process,
     worker: RemoteWorker,
     mut signals: Signals,
-    end_engines: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
     let ended = tokio::select! {
-        name = signals.next() => Ok(name),
+        () = signals.shutdown_requested() => Ok(()),
+        failure = process.tasks.failures.first() => Err(WorkerEnd::Failed(failure)),
         end = worker.ended() => Err(end),
         never = process.observe(&worker) => match never {},
     };
     notify(STOPPING);
     process.probes.set(vec!["this worker is shutting down".to_owned()]);
     match ended {
-        Ok(name) => {
-            run::told_to_leave(name);
+        Ok(()) => {
             let leave = async {
                 worker.stop().await;
-                end_engines.await;
+                process.tasks.stop(Stage::Engines).await;
                 tracing::info!("shutdown complete");
             };
             run::unless_interrupted(leave, &mut signals).await
@@ -141,7 +137,7 @@ async fn serve(
         Err(end) => {
             tracing::error!(error = %end, "this worker must stop");
             worker.abandon().await;
-            end_engines.await;
+            process.tasks.stop(Stage::Engines).await;
             Err(RunError::GivenUp(end.to_string()))
         }
     }

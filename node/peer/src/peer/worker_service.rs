@@ -1,10 +1,8 @@
 //! Composes the service that ephemeral workers attach to.
 
-use super::{Outside, Shared};
-use crate::config::Config;
+use super::Shared;
 use atelier_api::{Gateway, Leader};
 use atelier_auth::Authenticator;
-use atelier_cluster::proposer::Proposer;
 use atelier_cluster::worker::Assignment;
 use atelier_fleet::service::{Host, ServiceParts, WorkerService};
 use atelier_metrics::metrics::Metrics;
@@ -27,24 +25,18 @@ struct ThisNode {
 }
 
 impl Shared {
-    pub(super) fn worker_service(
-        &self,
-        config: &Config,
-        outside: &Outside,
-        proposer: Proposer,
-        gateway: &Gateway,
-        leaving: &watch::Sender<bool>,
-    ) -> WorkerService {
+    pub(super) fn worker_service(&self, gateway: &Gateway) -> WorkerService {
+        let Shared { config, outside, .. } = self;
         let host = ThisNode {
             authenticator: gateway.authenticator().clone(),
-            leader: self.way_to_leader(config, outside),
+            leader: self.way_to_leader(),
             metrics: self.metrics.clone(),
-            leaving: leaving.subscribe(),
+            leaving: self.phases.leaving.subscribe(),
         };
         let mut parts = ServiceParts::new(
             Arc::new(host),
             self.log.clone(),
-            proposer,
+            self.proposer.clone(),
             self.liveness.clone(),
             (self.artifacts.clone(), self.checkpoints.clone()),
             outside.clock.clone(),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::future::select_all;
 use futures_util::{StreamExt, stream};
 use std::convert::Infallible;
+use tokio::task::JoinHandle;
 use tower::ServiceExt;
 
 async fn until(what: &str, is_so: impl Fn() -> bool) {

@@ -3,6 +3,7 @@
 use super::*;
 use atelier_proto::client::v1::auth_client::AuthClient;
 use atelier_proto::credentials::{Fingerprint, NODE_CREDENTIAL, new_key, node_credential};
+use std::collections::BTreeMap;
 use tonic::{Code, Request, Status};
 
 const TOKEN: &str = "the-token-of-this-cluster";

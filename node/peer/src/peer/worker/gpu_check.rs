@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 
-use crate::peer::run::{Place, RunError};
+use crate::peer::{Place, RunError};
 
 /// For one engine. After that the worker joins, and the engine's supervisor judges it.
 const TIMEOUT: Duration = Duration::from_secs(60);

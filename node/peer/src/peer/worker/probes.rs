@@ -4,7 +4,7 @@ use super::access::Access;
 use crate::config::Config;
 use crate::peer::observer::kinds;
 use crate::peer::serve::{bind, serve_http};
-use crate::peer::{StartError, Task};
+use crate::peer::{Stage, StartError, TaskSet};
 use atelier_metrics::metrics::Metrics;
 use axum::http::{StatusCode, header};
 use futures_util::future::join_all;
@@ -21,16 +21,16 @@ const LOOKUP_MAX: Duration = Duration::from_secs(1);
 const NOT_FOUND: &str = "{\"error\":{\"code\":\"not_found\",\"message\":\"a worker serves only \
     /livez, /readyz, /startupz, /health and /metrics; send other requests to a permanent node\"}}";
 
-/// The running server. Dropping it closes the port.
+/// What the running server reports.
 pub(super) struct Probes {
     pub(super) url: String,
     reasons: watch::Sender<Vec<String>>,
     started: Arc<AtomicBool>,
-    _server: Task,
 }
 
 impl Probes {
     pub(super) async fn start(
+        tasks: &TaskSet,
         config: &Config,
         access: &Access,
         metrics: Arc<Metrics>,
@@ -54,8 +54,8 @@ impl Probes {
         );
         let json = [(header::CONTENT_TYPE, "application/json")];
         let router = router.fallback((StatusCode::NOT_FOUND, json, NOT_FOUND));
-        let server = Task::spawn("probes", |stop| serve_http(router, listener, tls, stop));
-        Ok(Probes { url, reasons, started, _server: server })
+        tasks.spawn(Stage::Servers, "probes", |stop| serve_http(router, listener, tls, stop));
+        Ok(Probes { url, reasons, started })
     }
 
     /// Sets why the worker is not ready, and logs a change.

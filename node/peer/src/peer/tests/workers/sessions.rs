@@ -38,7 +38,7 @@ async fn a_session_gets_its_leases_at_once_and_ends_with_a_cause() {
 
     let worker = Worker::enroll(&node, key(RENTED), 2).await;
     let last = worker.attach(None).await;
-    node.peer.leaving.send_replace(true);
+    node.peer.phases.leaving.send_replace(true);
     assert_eq!(last.end().await.code(), Code::Unavailable);
     assert_eq!(code(worker.try_report(&worker.registration(), &[]).await), Some(Code::Unavailable));
     stop(node).await;
@@ -114,4 +114,33 @@ async fn a_node_that_is_cut_off_gives_no_receipt_for_its_only_copy() {
     }
     assert_eq!(code(worker.put(Some(lease), b"image").await), Some(Code::Unavailable));
     stop(alone).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_panic_in_the_loop_of_a_worker_ends_it_and_requeues_its_job() {
+    use atelier_fleet::client::{Credential, RemoteWorker, WorkerOptions, WorkerParts};
+    use atelier_net::system::SystemEntropy;
+
+    let data = TempDir::new().expect("a directory");
+    let node = nodes(&data, 1, |_| {}).await.remove(0);
+    let address = format!("http://{}", node.peer.grpc_address().expect("it listens"));
+    let options = WorkerOptions::new(vec![address], Credential::Key(secret(RENTED)));
+
+    let entropy = Arc::new(SystemEntropy::open().expect("randomness"));
+    let engine = Arc::new(PaperEngine::new(Duration::ZERO));
+    let mut parts = WorkerParts::new(
+        environment::dial_by(None),
+        node.peer.clock.clone(),
+        entropy,
+        Some(engine),
+    );
+    parts.census = Arc::new(|_| panic!("injected"));
+    let worker = RemoteWorker::start(parts, options).await.expect("it enrolls");
+
+    crate::peer::tests::submit(&node, 1).await;
+    let end = tokio::time::timeout(SOON, worker.ended()).await.expect("it ends");
+    assert_eq!(end.to_string(), r#"background task "supervisor" panicked: injected"#);
+
+    worker.abandon().await;
+    reach(&node, |state| state.queued_count() == 1).await;
 }
