@@ -8,6 +8,7 @@ use crate::budget::Kind;
 use crate::client::Client;
 use crate::error::Error;
 use crate::job_info::JobInfo;
+use crate::service::{ATELIER, AtelierClient};
 use crate::types::{Job, JobId, Warning};
 
 /// The feature level from which a cluster keeps results.
@@ -81,21 +82,8 @@ impl Client {
     async fn set_keep(&self, job: JobId, undo: bool) -> Result<JobDetails, Error> {
         self.check_archive_level().await?;
         let request = wire::KeepJobRequest { job_id: job.to_string(), undo };
-        let reply = self
-            .call(Kind::Repeatable("keep the job"), request, |mut rpc, request| async move {
-                rpc.keep_job(request).await
-            })
-            .await?;
+        let kind = Kind::Repeatable("keep the job");
+        let reply = self.call(kind, &ATELIER, AtelierClient::keep_job, request).await?;
         JobInfo::new(reply).map(JobDetails::from)
     }
-}
-
-pub(crate) fn check_level(features: u32) -> Result<(), Error> {
-    (features >= ARCHIVE_LEVEL).then_some(()).ok_or_else(|| Error::Conflict {
-        message: format!(
-            "keeping results needs feature level {ARCHIVE_LEVEL}, but the cluster is at level \
-             {features}; upgrade every node"
-        ),
-        leader: None,
-    })
 }

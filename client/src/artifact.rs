@@ -1,6 +1,7 @@
 //! Fetches artifacts, and gives out only bytes that are what their name says; sends pictures to begin from.
 
 use atelier_proto::client::v1 as wire;
+use atelier_proto::line::Line;
 use bytes::Bytes;
 use futures_util::stream;
 use tokio::time::{Instant, timeout};
@@ -12,6 +13,7 @@ use crate::client::Client;
 use crate::convert;
 use crate::error::{ArtifactError, Error};
 use crate::pool::Endpoint;
+use crate::service::{ATELIER, AtelierClient};
 use crate::types::Artifact;
 
 /// Bytes of one message of a picture that is sent.
@@ -114,17 +116,11 @@ impl Client {
     /// # Cancel safety
     /// When dropped it may be kept for ten minutes.
     pub async fn put_artifact(&self, picture: impl Into<Bytes>) -> Result<Artifact, Error> {
-        let mut rest: Bytes = picture.into();
-        let mut chunks = Vec::new();
-        while !rest.is_empty() {
-            let data = rest.split_to(rest.len().min(CHUNK_BYTES));
-            chunks.push(wire::ArtifactChunk { data });
-        }
-        let reply = self
-            .call(Kind::Repeatable("send the picture"), chunks, |mut rpc, request| async move {
-                rpc.put_artifact(request.map(stream::iter)).await
-            })
-            .await?;
+        let chunks = chunks_of(&picture.into());
+        let send = async |rpc: &mut AtelierClient<Line>, request: Request<Vec<_>>| {
+            rpc.put_artifact(request.map(stream::iter)).await
+        };
+        let reply = self.call(Kind::Repeatable("send the picture"), &ATELIER, send, chunks).await?;
         convert::artifact(reply)
     }
 
@@ -155,6 +151,12 @@ impl Client {
         }
         Ok(bytes)
     }
+}
+
+/// Splits a file into the messages of an upload.
+pub(crate) fn chunks_of(file: &Bytes) -> Vec<wire::ArtifactChunk> {
+    let chunk = |data| wire::ArtifactChunk { data: file.slice_ref(data) };
+    file.chunks(CHUNK_BYTES).map(chunk).collect()
 }
 
 fn check(bytes: Vec<u8>, endpoint: &Endpoint, wanted: &Artifact, checks_length: bool) -> Got {

@@ -2,31 +2,30 @@
 //!
 //! Every request here changes nothing or is idempotent: after a cancellation, repeat it.
 
-use std::future::Future;
-
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::auth_client::AuthClient;
 use atelier_proto::credentials::{NODE_CREDENTIAL, node_credential};
 use atelier_proto::line::Line;
 use atelier_proto::metadata::WITH_WORKER_KEYS;
-use futures_util::TryFutureExt;
+use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
-use tonic::{Code, Request, Response, Status};
 
 use crate::api_key::ApiKey;
 use crate::budget::Kind;
 use crate::client::{Client, flagged};
 use crate::convert::auth as convert;
 use crate::error::Error;
-use crate::pools::too_old;
+use crate::pools::NO_POOLS;
+use crate::service::{Service, TooOld};
 use crate::types::{
     AnonymousAccess, AnonymousChange, Author, KeyInfo, KeyList, KeyRole, NewKey, WhoAmI,
 };
 
-type AuthRpc = AuthClient<Line>;
-
 /// The feature level from which a cluster has API keys.
 pub const API_KEYS_LEVEL: u32 = 11;
+
+const AUTH: Service<AuthClient<Line>> =
+    Service::new(AuthClient::new).if_missing(TooOld::Level("support API keys", API_KEYS_LEVEL));
 
 impl Client {
     /// Asks a node who the caller is. Needs no role and no leader.
@@ -35,8 +34,8 @@ impl Client {
     /// - [`Error::denial`]: the key is wrong, revoked or expired.
     /// - [`Error::Conflict`]: the node is too old to know API keys; upgrade it.
     pub async fn who_am_i(&self) -> Result<WhoAmI, Error> {
-        let send = |mut rpc: AuthRpc, request| async move { rpc.who_am_i(request).await };
-        convert::who_am_i(self.call_auth(Kind::Local, wire::WhoAmIRequest {}, send).await?)
+        let request = wire::WhoAmIRequest {};
+        convert::who_am_i(self.call(Kind::Local, &AUTH, AuthClient::who_am_i, request).await?)
     }
 
     /// Lists the registered keys, including those of workers.
@@ -44,10 +43,10 @@ impl Client {
     /// # Errors
     /// As [`Client::who_am_i`]; it is also denied to a caller that is not an admin.
     pub async fn keys(&self) -> Result<KeyList, Error> {
-        let send = |mut rpc: AuthRpc, request| async move {
+        let send = async |rpc: &mut AuthClient<Line>, request| {
             rpc.list_keys(flagged(request, WITH_WORKER_KEYS)).await
         };
-        convert::keys(self.call_auth(Kind::Read, wire::ListKeysRequest {}, send).await?)
+        convert::keys(self.call(Kind::Read, &AUTH, send, wire::ListKeysRequest {}).await?)
     }
 
     /// Registers a key from [`ApiKey::generate`]. Only its fingerprint is sent.
@@ -64,16 +63,17 @@ impl Client {
         author: &Author,
     ) -> Result<KeyInfo, Error> {
         let request = convert::create_request(key, new, author);
-        let send = |mut rpc: AuthRpc, request| async move { rpc.create_key(request).await };
-        let created = self.call_auth(Kind::Repeatable("create the key"), request, send).await?;
+        let kind = Kind::Repeatable("create the key");
+        let created = self.call(kind, &AUTH, AuthClient::create_key, request).await?;
         // An older node ignores the pool, and makes a key that may serve any queue.
         if created.pool != new.pool.as_deref().unwrap_or_default() {
             let outcome = match self.revoke_key(&new.name, author).await {
                 Ok(_) | Err(Error::NotFound { .. }) => "has been revoked",
                 Err(_) => "must be revoked",
             };
-            let (name, cause) = (&new.name, too_old("pools"));
-            let message = format!("key {name} is not confined to the pool, and {outcome}: {cause}");
+            let name = &new.name;
+            let message =
+                format!("key {name} is not confined to the pool, and {outcome}: {NO_POOLS}");
             return Err(Error::Conflict { message, leader: None });
         }
         convert::key(created)
@@ -88,8 +88,8 @@ impl Client {
     pub async fn revoke_key(&self, name: &str, author: &Author) -> Result<KeyInfo, Error> {
         let Author { who, why, .. } = author.clone();
         let request = wire::RevokeKeyRequest { name: name.to_owned(), who, why };
-        let send = |mut rpc: AuthRpc, request| async move { rpc.revoke_key(request).await };
-        convert::key(self.call_auth(Kind::Repeatable("revoke the key"), request, send).await?)
+        let kind = Kind::Repeatable("revoke the key");
+        convert::key(self.call(kind, &AUTH, AuthClient::revoke_key, request).await?)
     }
 
     /// Reports what [`Client::set_anonymous`] would do and what prevents it; changes nothing.
@@ -132,11 +132,11 @@ impl Client {
             .map_err(|error| Error::Invalid { message: error.to_string() })?;
         credential.set_sensitive(true);
         let request = convert::create_request(key, &NewKey::new(name, KeyRole::Admin), author);
-        let send = |mut rpc: AuthRpc, mut request: Request<wire::CreateKeyRequest>| {
+        let send = async |rpc: &mut AuthClient<Line>, mut request: Request<_>| {
             request.metadata_mut().insert(NODE_CREDENTIAL, credential.clone());
-            async move { rpc.recover_admin(request).await }
+            rpc.recover_admin(request).await
         };
-        convert::key(self.call_auth(Kind::Repeatable("create the key"), request, send).await?)
+        convert::key(self.call(Kind::Repeatable("create the key"), &AUTH, send, request).await?)
     }
 
     async fn send_anonymous(
@@ -144,32 +144,6 @@ impl Client {
         kind: Kind,
         request: wire::SetAnonymousRequest,
     ) -> Result<AnonymousChange, Error> {
-        let send = |mut rpc: AuthRpc, request| async move { rpc.set_anonymous(request).await };
-        convert::change(self.call_auth(kind, request, send).await?)
-    }
-
-    async fn call_auth<Q, R, F>(
-        &self,
-        kind: Kind,
-        message: Q,
-        send: impl Fn(AuthRpc, Request<Q>) -> F,
-    ) -> Result<R, Error>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        let send =
-            move |line, request| send(AuthRpc::new(line), request).map_err(explain_unimplemented);
-        self.call_over(kind, message, send).await
-    }
-}
-
-fn explain_unimplemented(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::failed_precondition(format!(
-            "this node does not support API keys, which need feature level {API_KEYS_LEVEL}; \
-             upgrade every node"
-        )),
-        _ => status,
+        convert::change(self.call(kind, &AUTH, AuthClient::set_anonymous, request).await?)
     }
 }

@@ -1,16 +1,16 @@
 //! Requests about backups in object storage, and the list of backups.
 
-use std::future::Future;
-
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::backups_client::BackupsClient;
-use futures_util::TryFutureExt;
-use tonic::{Code, Response, Status};
+use atelier_proto::line::Line;
 
 use crate::budget::Kind;
 use crate::client::Client;
 use crate::error::Error;
+use crate::service::{Service, if_implemented};
 use crate::types::NodeId;
+
+const BACKUPS: Service<BackupsClient<Line>> = Service::new(BackupsClient::new);
 
 /// Where a node stores backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,18 +65,20 @@ impl Client {
     /// # Cancel safety
     /// When dropped, the backup continues.
     pub async fn back_up_to_storage(&self, full: bool) -> Result<Option<StoredBackup>, Error> {
-        let start = |line, request| {
-            or_unconfigured(async move { BackupsClient::new(line).start_backup(request).await })
+        let start = async |rpc: &mut BackupsClient<Line>, request| {
+            if_implemented(rpc.start_backup(request).await)
         };
-        let ticket = self.call_over(Kind::Local, wire::StartBackupRequest { full }, start).await?;
-        let request = wire::WaitBackupRequest { ticket: ticket.ticket };
+        let started =
+            self.call(Kind::Local, &BACKUPS, start, wire::StartBackupRequest { full }).await?;
+        let request = wire::WaitBackupRequest { ticket: started.unwrap_or_default().ticket };
         if request.ticket == 0 {
             return Ok(None);
         }
+
         loop {
-            let wait =
-                |line, request| async move { BackupsClient::new(line).wait_backup(request).await };
-            if let Some(backup) = self.call_over(Kind::Local, request, wait).await?.backup {
+            let reply =
+                self.call(Kind::Local, &BACKUPS, BackupsClient::wait_backup, request).await?;
+            if let Some(backup) = reply.backup {
                 return Ok(Some(from_wire(backup)));
             }
         }
@@ -97,24 +99,12 @@ impl Client {
     ) -> Result<Option<Vec<StoredBackup>>, Error> {
         let request =
             wire::ListBackupsRequest { storage: destination == BackupDestination::Storage };
-        let list = |line, request| {
-            or_unconfigured(async move { BackupsClient::new(line).list_backups(request).await })
+        let list = async |rpc: &mut BackupsClient<Line>, request| {
+            if_implemented(rpc.list_backups(request).await)
         };
-        let reply = self.call_over(Kind::Local, request, list).await?;
+        let reply = self.call(Kind::Local, &BACKUPS, list, request).await?.unwrap_or_default();
         Ok(reply.configured.then(|| reply.backups.into_iter().map(from_wire).collect()))
     }
-}
-
-/// Treats a node without the `Backups` service like one without that destination.
-fn or_unconfigured<R: Default>(
-    call: impl Future<Output = Result<Response<R>, Status>>,
-) -> impl Future<Output = Result<Response<R>, Status>> {
-    call.or_else(|status| async move {
-        match status.code() {
-            Code::Unimplemented => Ok(Response::new(R::default())),
-            _ => Err(status),
-        }
-    })
 }
 
 fn from_wire(backup: wire::StoredBackup) -> StoredBackup {

@@ -23,9 +23,9 @@ use tonic::Status;
 
 use crate::balancer::Wish;
 use crate::budget::Failure;
-use crate::client::{Client, Rpc};
-use crate::convert;
+use crate::client::{Client, submit};
 use crate::pool::Endpoint;
+use crate::service::{ATELIER, AtelierClient};
 
 /// Calls that are under way at a time; what is submitted meanwhile shares the next. One alone would
 /// leave the cluster idle while its answer travels.
@@ -154,9 +154,8 @@ async fn alone(
 ) -> Settled {
     let request = requests.pop().expect("there is one");
     let allowed = client.options().attempt_timeout.min(client.options().deadline);
-    let submit =
-        |mut rpc: Rpc, request| async move { rpc.submit(convert::in_trace(request)).await };
-    let sent = watched(client, endpoint, client.attempt(endpoint, allowed, request, submit)).await;
+    let attempt = client.attempt(endpoint, allowed, &ATELIER, submit, request);
+    let sent = watched(client, endpoint, attempt).await;
     sent.map_err(|failure| Unsettled::Failed(Box::new((endpoint.clone(), failure))))
 }
 
@@ -168,9 +167,9 @@ async fn together(
 ) -> Vec<Settled> {
     let expected = jobs.len();
     let allowed = client.options().attempt_timeout.min(client.options().deadline);
-    let submit = |mut rpc: Rpc, request| async move { rpc.submit_batch(request).await };
     let request = wire::SubmitBatchRequest { jobs };
-    let sent = watched(client, endpoint, client.attempt(endpoint, allowed, request, submit)).await;
+    let attempt = client.attempt(endpoint, allowed, &ATELIER, AtelierClient::submit_batch, request);
+    let sent = watched(client, endpoint, attempt).await;
     let failed = match sent {
         Ok(reply) if reply.outcomes.len() == expected => {
             return reply.outcomes.into_iter().map(settled).collect();

@@ -1,37 +1,33 @@
 //! The client: sends a call to an endpoint, and to others until the budget says stop.
 
-use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use atelier_proto::client::v1 as wire;
-use atelier_proto::client::v1::atelier_client::AtelierClient;
 use atelier_proto::line::Line;
 use atelier_proto::metadata::WITHOUT_WORKERS;
+use futures_util::TryFutureExt;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response};
 
 use crate::api_key::ApiKey;
+use crate::archive::ARCHIVE_LEVEL;
 use crate::balancer::Wish;
 use crate::batcher::{Gatherer, Unsettled};
 use crate::budget::{Budget, Failure, Kind, Next};
 use crate::convert;
 use crate::error::{ConnectError, Error};
-use crate::models::check_level;
+use crate::models;
 use crate::mutants::{self, Mutant};
 use crate::options::Options;
 use crate::pool::{self, Dial, Endpoint, Pool, Scheme};
 use crate::request::JobRequest;
+use crate::service::{ATELIER, AtelierClient, Method, Service, check_level};
 use crate::types::{Accepted, Job, JobId, Member, Phase, Status};
 use crate::wait::Waiter;
 
-/// The generated stub that a call is made on.
-pub(crate) type Rpc = AtelierClient<Line>;
-
-/// A list of the most jobs with the longest prompts fits; a larger answer is refused.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// Metadata of a read that may be answered with what is old.
 const STALE_KEY: &str = atelier_proto::metadata::STALE;
 /// Learning who else is there may delay a watch by no more than this.
@@ -162,7 +158,7 @@ impl Client {
             match self.status_without_workers().await {
                 // The key may not read the status; the node then checks the level.
                 Err(error) if error.denial().is_some() => {}
-                status => crate::archive::check_level(status?.features)?,
+                status => check_level("keeping results needs", ARCHIVE_LEVEL, status?.features)?,
             }
             self.shared.has_archive.store(true, Ordering::Relaxed);
         }
@@ -177,13 +173,7 @@ impl Client {
     pub(crate) async fn require_level(&self, what: &str, needed: u32) -> Result<(), Error> {
         if self.shared.options_level.load(Ordering::Relaxed) < needed {
             let features = self.feature_level().await?;
-            if features < needed {
-                let message = format!(
-                    "{what} need feature level {needed}, but the cluster is at level {features}; \
-                     upgrade every node"
-                );
-                return Err(Error::Conflict { message, leader: None });
-            }
+            check_level(&format!("{what} need"), needed, features)?;
             self.shared.options_level.store(features, Ordering::Relaxed);
         }
         Ok(())
@@ -208,7 +198,7 @@ impl Client {
             match self.status_without_workers().await {
                 // A node that checks API keys is newer than the registry.
                 Err(error) if error.denial().is_some() => {}
-                status => check_level(status?.features)?,
+                status => models::check_level(status?.features)?,
             }
             self.shared.has_registry.store(true, Ordering::Relaxed);
         }
@@ -242,11 +232,10 @@ impl Client {
         let kind = Kind::Submit(request.get_job_id());
         let request = self.prepare(request).await?;
         let mut budget = Budget::new(kind, self.options(), Instant::now());
-        let send =
-            |line, request| async move { stub(line).submit(convert::in_trace(request)).await };
         if self.options().leader_confirmed {
             let endpoint = self.choose(Wish::Leader);
-            return convert::accepted(&self.call_from(endpoint, budget, request, send).await?);
+            let reply = self.call_from(endpoint, budget, &ATELIER, submit, request).await?;
+            return convert::accepted(&reply);
         }
         let first = self.shared.gatherer.submit(self, request.clone());
         let patience = self.options().deadline;
@@ -264,7 +253,7 @@ impl Client {
         };
         let is_new = mutants::is(Mutant::RetryWithNewId);
         let request = if is_new { convert::another(request) } else { request };
-        convert::accepted(&self.call_from(endpoint, budget, request, send).await?)
+        convert::accepted(&self.call_from(endpoint, budget, &ATELIER, submit, request).await?)
     }
 
     /// As [`Client::submit_request`], with its errors and cancel safety, but never retries.
@@ -280,9 +269,8 @@ impl Client {
         let request = self.prepare(request).await?;
         let options = Options { retries_max: 0, ..self.options().clone() };
         let budget = Budget::new(kind, &options, Instant::now());
-        let send =
-            |line, request| async move { stub(line).submit(convert::in_trace(request)).await };
-        convert::accepted(&self.call_from(self.choose(Wish::Leader), budget, request, send).await?)
+        let endpoint = self.choose(Wish::Leader);
+        convert::accepted(&self.call_from(endpoint, budget, &ATELIER, submit, request).await?)
     }
 
     /// Cancels a job and returns it. Cancelling a cancelled job succeeds, so concurrent callers all
@@ -298,11 +286,8 @@ impl Client {
     pub async fn cancel(&self, job: JobId) -> Result<Job, Error> {
         let request = wire::CancelJobRequest { job_id: job.to_string() };
         let begun = Instant::now();
-        let cancelled = self
-            .call(Kind::Repeatable("cancel the job"), request, |mut rpc, request| async move {
-                rpc.cancel_job(request).await
-            })
-            .await;
+        let kind = Kind::Repeatable("cancel the job");
+        let cancelled = self.call(kind, &ATELIER, AtelierClient::cancel_job, request).await;
         match cancelled {
             Ok(reply) => convert::job(reply),
             Err(conflict @ Error::Conflict { .. }) => {
@@ -333,16 +318,14 @@ impl Client {
     /// Changes nothing.
     pub async fn status(&self) -> Result<Status, Error> {
         let request = wire::StatusRequest {};
-        let reply = self
-            .call(Kind::Local, request, |mut rpc, request| async move { rpc.status(request).await })
-            .await?;
-        convert::status(reply)
+        convert::status(self.call(Kind::Local, &ATELIER, AtelierClient::status, request).await?)
     }
 
     async fn status_without_workers(&self) -> Result<wire::StatusReply, Error> {
-        let send =
-            |mut rpc: Rpc, request| async move { rpc.status(without_workers(request)).await };
-        self.call(Kind::Local, wire::StatusRequest {}, send).await
+        let send = async |rpc: &mut AtelierClient<Line>, request| {
+            rpc.status(without_workers(request)).await
+        };
+        self.call(Kind::Local, &ATELIER, send, wire::StatusRequest {}).await
     }
 
     pub(crate) fn options(&self) -> &Options {
@@ -357,110 +340,69 @@ impl Client {
         &self.shared.pool
     }
 
-    pub(crate) fn rpc(endpoint: &Endpoint) -> Rpc {
-        stub(endpoint.line.clone())
+    pub(crate) fn rpc(endpoint: &Endpoint) -> AtelierClient<Line> {
+        (ATELIER.stub)(endpoint.line.clone())
     }
 
-    /// Sends one call to endpoint after endpoint until it is answered or the budget is spent.
-    pub(crate) async fn call<Q, R, F>(
+    /// Sends a request to one endpoint after another, until one responds or the budget is spent.
+    pub(crate) async fn call<S, Q: Clone, R>(
         &self,
         kind: Kind,
+        service: &Service<S>,
+        method: impl Method<S, Q, R>,
         message: Q,
-        send: impl Fn(Rpc, Request<Q>) -> F,
-    ) -> Result<R, Error>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<R>, tonic::Status>>,
-    {
-        self.call_over(kind, message, move |line, request| send(stub(line), request)).await
-    }
-
-    /// As [`Client::call`], for any service: `send` gets the connection.
-    pub(crate) async fn call_over<Q, R, F>(
-        &self,
-        kind: Kind,
-        message: Q,
-        send: impl Fn(Line, Request<Q>) -> F,
-    ) -> Result<R, Error>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<R>, tonic::Status>>,
-    {
+    ) -> Result<R, Error> {
         let budget = Budget::new(kind, self.options(), Instant::now());
         let wish = match kind {
             Kind::Read | Kind::Local => Wish::Any,
             Kind::Submit(_) | Kind::Repeatable(_) | Kind::Change(_) => Wish::Leader,
         };
-        self.call_from(self.choose(wish), budget, message, send).await
+        self.call_from(self.choose(wish), budget, service, method, message).await
     }
 
     /// The same, beginning at an endpoint and with what is left of a budget.
-    async fn call_from<Q, R, F>(
+    async fn call_from<S, Q: Clone, R>(
         &self,
         mut endpoint: Endpoint,
         mut budget: Budget,
+        service: &Service<S>,
+        method: impl Method<S, Q, R>,
         message: Q,
-        send: impl Fn(Line, Request<Q>) -> F,
-    ) -> Result<R, Error>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<R>, tonic::Status>>,
-    {
+    ) -> Result<R, Error> {
         loop {
             endpoint = self.confirmed(endpoint, &mut budget).await?;
             let allowed = budget.attempt(Instant::now());
-            let failure = match self.attempt_over(&endpoint, allowed, message.clone(), &send).await
-            {
+            match self.attempt(&endpoint, allowed, service, method, message.clone()).await {
                 Ok(reply) => return Ok(reply),
-                Err(failure) => failure,
-            };
-            endpoint = self.go_on(&mut budget, failure, endpoint).await?;
+                Err(failure) => endpoint = self.go_on(&mut budget, failure, endpoint).await?,
+            }
         }
     }
 
-    /// Sends one call to one endpoint, once.
-    pub(crate) async fn attempt<Q, R, F>(
+    /// Sends a request to one endpoint, once.
+    pub(crate) async fn attempt<S, Q, R>(
         &self,
         endpoint: &Endpoint,
         allowed: Duration,
+        service: &Service<S>,
+        method: impl Method<S, Q, R>,
         message: Q,
-        send: impl Fn(Rpc, Request<Q>) -> F,
-    ) -> Result<R, Failure>
-    where
-        F: Future<Output = Result<Response<R>, tonic::Status>>,
-    {
-        let send = move |line, request| send(stub(line), request);
-        self.attempt_over(endpoint, allowed, message, send).await
-    }
-
-    /// As [`Client::attempt`], for any service: `send` gets the connection.
-    pub(crate) async fn attempt_over<Q, R, F>(
-        &self,
-        endpoint: &Endpoint,
-        allowed: Duration,
-        message: Q,
-        send: impl Fn(Line, Request<Q>) -> F,
-    ) -> Result<R, Failure>
-    where
-        F: Future<Output = Result<Response<R>, tonic::Status>>,
-    {
+    ) -> Result<R, Failure> {
         let mut request = Request::new(message);
         request.set_timeout(allowed);
         if self.options().stale_reads {
             request = flagged(request, STALE_KEY);
         }
+
+        let mut stub = (service.stub)(endpoint.line.clone());
         let under_way = self.pool().begin(&endpoint.address);
-        let sent = timeout(allowed, send(endpoint.line.clone(), request)).await;
+        let sent = method(&mut stub, request).map_err(|status| service.explain(status));
+        let reply = response_from(endpoint, allowed, sent).await?;
         drop(under_way);
-        match sent {
-            Ok(Ok(reply)) => {
-                self.pool().answered(&endpoint.address, Instant::now());
-                self.learn_members_beside();
-                Ok(reply.into_inner())
-            }
-            Ok(Err(status)) => Err(Failure::new(&endpoint.address, &status)),
-            Err(_) => Err(Failure::timeout(&endpoint.address, allowed)),
-        }
+
+        self.pool().answered(&endpoint.address, Instant::now());
+        self.learn_members_beside();
+        Ok(reply)
     }
 
     /// Whom to ask first.
@@ -576,8 +518,25 @@ impl Client {
     }
 }
 
-fn stub(line: Line) -> Rpc {
-    AtelierClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX)
+/// Waits for an endpoint's response, for at most `allowed`.
+pub(crate) async fn response_from<R>(
+    endpoint: &Endpoint,
+    allowed: Duration,
+    sent: impl Future<Output = Result<Response<R>, tonic::Status>>,
+) -> Result<R, Failure> {
+    match timeout(allowed, sent).await {
+        Ok(Ok(reply)) => Ok(reply.into_inner()),
+        Ok(Err(status)) => Err(Failure::new(&endpoint.address, &status)),
+        Err(_) => Err(Failure::timeout(&endpoint.address, allowed)),
+    }
+}
+
+/// Calls `Submit` within the job's trace.
+pub(crate) async fn submit(
+    rpc: &mut AtelierClient<Line>,
+    request: Request<wire::SubmitRequest>,
+) -> Result<Response<wire::SubmitReply>, tonic::Status> {
+    rpc.submit(convert::in_trace(request)).await
 }
 
 /// Adds metadata whose presence is its meaning.

@@ -9,10 +9,14 @@ use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
 use crate::models::check_lora_name;
+use crate::service::Service;
 use crate::types::Author;
 
 /// The feature level from which a cluster has samplers, ControlNets and upscaling.
 pub const JOB_OPTIONS_LEVEL: u32 = atelier_prompt::options::LEVEL;
+
+pub(crate) const CONTROLNETS: Service<ControlNetsClient<Line>> =
+    Service::new(ControlNetsClient::new);
 
 /// A registered ControlNet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,8 +40,11 @@ impl Client {
     /// Changes nothing.
     pub async fn controlnets(&self) -> Result<Vec<ControlNetEntry>, Error> {
         self.check_options_level(JOB_OPTIONS_LEVEL).await?;
-        let send = |line, request| async move { rpc(line).list_control_nets(request).await };
-        self.call_over(Kind::Read, wire::ListControlNetsRequest {}, send).await.map(entries)
+        let request = wire::ListControlNetsRequest {};
+        let reply = self
+            .call(Kind::Read, &CONTROLNETS, ControlNetsClient::list_control_nets, request)
+            .await?;
+        Ok(entries(reply))
     }
 
     /// Removes a ControlNet, and returns the remaining ones. Accepted jobs keep it.
@@ -55,8 +62,10 @@ impl Client {
         self.check_options_level(JOB_OPTIONS_LEVEL).await?;
         let author = Some(convert::author_to_wire(author));
         let request = wire::RemoveControlNetRequest { name: name.to_owned(), author };
-        let send = |line, request| async move { rpc(line).remove_control_net(request).await };
-        self.call_over(Kind::Repeatable("remove the ControlNet"), request, send).await.map(entries)
+        let kind = Kind::Repeatable("remove the ControlNet");
+        let reply =
+            self.call(kind, &CONTROLNETS, ControlNetsClient::remove_control_net, request).await?;
+        Ok(entries(reply))
     }
 }
 
@@ -70,10 +79,6 @@ pub fn check_controlnet_name(name: &str) -> Result<(), Error> {
     let rule = "a ControlNet name has 1 to 128 bytes, without control characters, `<`, `>`, `:` \
                 or surrounding spaces";
     is_valid.then_some(()).ok_or_else(|| Error::Invalid { message: rule.to_owned() })
-}
-
-pub(crate) fn rpc(line: Line) -> ControlNetsClient<Line> {
-    ControlNetsClient::new(line)
 }
 
 pub(crate) fn entries(reply: wire::ControlNetsReply) -> Vec<ControlNetEntry> {

@@ -5,21 +5,26 @@ use std::time::Duration;
 
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::fleet_client::FleetClient;
+use atelier_proto::client::v1::pools_client::PoolsClient;
 use atelier_proto::line::Line;
 use atelier_proto::metadata::EPHEMERAL_LABEL;
 use futures_util::future::select_ok;
-use tonic::{Code, Request, Response, Status};
 
 use crate::budget::Kind;
-use crate::client::{Client, MESSAGE_BYTES_MAX};
+use crate::client::Client;
 use crate::error::Error;
-use crate::pools::{self, PoolsRpc};
+use crate::pools::POOLS;
+use crate::service::{MESSAGE_BYTES_MAX, Method, Service, TooOld};
 use crate::types::Member;
 
 /// The feature level from which a cluster has ephemeral workers, usage and limits of API keys.
 pub const FLEET_LEVEL: u32 = 17;
 /// How long the other nodes have to respond after one has returned a stale signal.
 const CURRENT_SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+const FLEET: Service<FleetClient<Line>> =
+    Service::new(|line| FleetClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .if_missing(TooOld::Level("report scaling or usage", FLEET_LEVEL));
 
 /// How many slots the image queue or a pool needs.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -158,10 +163,7 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing.
     pub async fn scaling(&self) -> Result<Scaling, Error> {
-        let send = |line, request| async move {
-            FleetClient::new(line).get_scaling(request).await.map_err(explain_unimplemented)
-        };
-        self.read_scaling(wire::GetScalingRequest {}, send).await
+        self.read_scaling(&FLEET, FleetClient::get_scaling, wire::GetScalingRequest {}).await
     }
 
     /// As [`Client::scaling`], for a pool.
@@ -172,30 +174,25 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing.
     pub async fn pool_scaling(&self, pool: &str) -> Result<Scaling, Error> {
-        let send = |line, request| async move {
-            let reply = PoolsRpc::new(line).get_pool_scaling(request).await;
-            reply.map_err(pools::explain_unimplemented)
-        };
-        self.read_scaling(wire::GetPoolScalingRequest { pool: pool.to_owned() }, send).await
+        let request = wire::GetPoolScalingRequest { pool: pool.to_owned() };
+        self.read_scaling(&POOLS, PoolsClient::get_pool_scaling, request).await
     }
 
-    async fn read_scaling<Q, F>(
+    async fn read_scaling<S, Q: Clone>(
         &self,
+        service: &Service<S>,
+        method: impl Method<S, Q, wire::Scaling>,
         request: Q,
-        send: impl Fn(Line, Request<Q>) -> F + Copy,
-    ) -> Result<Scaling, Error>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<wire::Scaling>, Status>>,
-    {
-        let mut reply = self.call_over(Kind::Local, request.clone(), send).await?;
+    ) -> Result<Scaling, Error> {
+        let mut reply = self.call(Kind::Local, service, method, request.clone()).await?;
         if reply.stale {
             self.learn_members().await;
             let endpoints = self.pool().endpoints();
             let current = endpoints.iter().map(|endpoint| {
                 let request = request.clone();
                 Box::pin(async move {
-                    let reply = self.attempt_over(endpoint, CURRENT_SIGNAL_TIMEOUT, request, send);
+                    let reply =
+                        self.attempt(endpoint, CURRENT_SIGNAL_TIMEOUT, service, method, request);
                     reply.await.ok().filter(|reply| !reply.stale).ok_or(())
                 })
             });
@@ -230,12 +227,8 @@ impl Client {
         let [since, until, tenant] =
             [&query.since, &query.until, &query.tenant].map(|it| it.clone().unwrap_or_default());
         let request = wire::GetUsageRequest { since, until, tenant, daily: query.daily };
-        let send = |line, request| async move {
-            let mut rpc = FleetClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            rpc.get_usage(request).await.map_err(explain_unimplemented)
-        };
         let wire::GetUsageReply { since, until, rows } =
-            self.call_over(Kind::Read, request, send).await?;
+            self.call(Kind::Read, &FLEET, FleetClient::get_usage, request).await?;
         Ok(Usage { since, until, rows: rows.into_iter().map(usage_row).collect() })
     }
 }
@@ -244,14 +237,4 @@ fn usage_row(row: wire::UsageRow) -> UsageRow {
     let wire::UsageRow { day, tenant, jobs, images, megapixel_steps, engine_seconds, tokens } = row;
     let [day, tenant] = [day, tenant].map(|text| Some(text).filter(|it| !it.is_empty()));
     UsageRow { day, tenant, jobs, images, megapixel_steps, engine_seconds, tokens }
-}
-
-fn explain_unimplemented(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::failed_precondition(format!(
-            "this node does not report scaling or usage, which need feature level {FLEET_LEVEL}; \
-             upgrade every node"
-        )),
-        _ => status,
-    }
 }

@@ -1,17 +1,18 @@
 //! Removes or replaces a member, and waits while the staying members copy its data.
 
-use std::future::Future;
 use std::time::Duration;
 
+use atelier_proto::line::Line;
 use atelier_proto::metadata::{HAND_OVER, HAND_OVER_ITEM};
 use tokio::time::{Instant, sleep};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Response, Status};
 
 use crate::balancer::Wish;
 use crate::budget::Kind;
-use crate::client::{Client, Rpc};
+use crate::client::Client;
 use crate::convert::{self, operations};
 use crate::error::{Error, Tried};
+use crate::service::{ATELIER, AtelierClient, Method};
 use crate::types::{Member, MemberChange, NodeId, Replacement};
 
 /// How long the progress may stand still, unless the deadline is longer. A node ends a transfer
@@ -64,8 +65,8 @@ impl Client {
     ) -> Result<(), Error> {
         let mut request = operations::remove_member(&self.options().who, node, how.change);
         request.skip_hand_over = how.skip_hand_over;
-        let send = |mut rpc: Rpc, request| async move { rpc.remove_member(request).await };
-        self.call_until_copied("remove the member", request, send, on_progress).await.map(drop)
+        let send = AtelierClient::remove_member;
+        self.call_until_copied("remove the member", send, request, on_progress).await.map(drop)
     }
 
     /// As [`Client::replace_member`], but waits beyond the deadline while the copying progresses.
@@ -85,27 +86,26 @@ impl Client {
         let who = &self.options().who;
         let mut request = operations::replace_member(who, node, replacement, how.change);
         request.skip_hand_over = how.skip_hand_over;
-        let send = |mut rpc: Rpc, request| async move { rpc.replace_member(request).await };
-        let reply = self.call_until_copied("replace the member", request, send, on_progress).await;
+        let send = AtelierClient::replace_member;
+        let reply = self.call_until_copied("replace the member", send, request, on_progress).await;
         convert::member(reply?)
     }
 
     /// Repeats a change for as long as it returns progress. Each repeat has a new deadline.
-    async fn call_until_copied<Q, R, F>(
+    async fn call_until_copied<Q: Clone, R>(
         &self,
         change: &'static str,
+        method: impl Method<AtelierClient<Line>, Q, R>,
         message: Q,
-        send: impl Fn(Rpc, Request<Q>) -> F,
         mut on_progress: impl FnMut(&HandOverProgress),
-    ) -> Result<R, Error>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
+    ) -> Result<R, Error> {
         let (mut last, mut moved) = (HandOverProgress::default(), Instant::now());
         loop {
-            let send = |rpc, request| or_progress(send(rpc, request));
-            let progress = match self.call(Kind::Change(change), message.clone(), send).await? {
+            let send = async move |rpc: &mut AtelierClient<Line>, request| {
+                or_progress(method(rpc, request).await)
+            };
+            let outcome = self.call(Kind::Change(change), &ATELIER, send, message.clone()).await?;
+            let progress = match outcome {
                 Ok(reply) => return Ok(reply),
                 Err(progress) => progress,
             };
@@ -126,10 +126,10 @@ impl Client {
 }
 
 /// Turns a status with progress into a response, so that it is not retried on another node.
-async fn or_progress<R>(
-    call: impl Future<Output = Result<Response<R>, Status>>,
+fn or_progress<R>(
+    response: Result<Response<R>, Status>,
 ) -> Result<Response<Result<R, HandOverProgress>>, Status> {
-    match call.await {
+    match response {
         Ok(reply) => Ok(reply.map(Ok)),
         Err(status) => progress_of(&status).map(|it| Response::new(Err(it))).ok_or(status),
     }

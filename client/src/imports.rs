@@ -8,11 +8,11 @@ use bytes::Bytes;
 use futures_util::stream;
 use tonic::Request;
 
-use crate::artifact::CHUNK_BYTES;
+use crate::artifact::chunks_of;
 use crate::budget::Kind;
 use crate::client::Client;
 use crate::error::Error;
-use crate::jobs::too_old;
+use crate::service::{Service, TooOld};
 use crate::types::{Lora, Warning};
 
 /// The parameters with which an image was generated. Each field has a setter in
@@ -57,14 +57,12 @@ impl Client {
         &self,
         file: impl Into<Bytes>,
     ) -> Result<Option<ImportedParameters>, Error> {
-        let file: Bytes = file.into();
-        let chunk = |data| wire::ArtifactChunk { data: file.slice_ref(data) };
-        let chunks: Vec<_> = file.chunks(CHUNK_BYTES).map(chunk).collect();
-        let send = |line: Line, request: Request<Vec<wire::ArtifactChunk>>| async move {
-            let sent = ImportsClient::new(line).import_parameters(request.map(stream::iter)).await;
-            sent.map_err(|status| too_old("import parameters", status))
+        let service =
+            Service::new(ImportsClient::new).if_missing(TooOld::HttpOnly("import parameters"));
+        let send = async |rpc: &mut ImportsClient<Line>, request: Request<Vec<_>>| {
+            rpc.import_parameters(request.map(stream::iter)).await
         };
-        Ok(convert(self.call_over(Kind::Local, chunks, send).await?))
+        Ok(convert(self.call(Kind::Local, &service, send, chunks_of(&file.into())).await?))
     }
 }
 

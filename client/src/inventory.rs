@@ -2,12 +2,13 @@
 
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::inventory_client::InventoryClient;
-use tonic::{Code, Response};
+use atelier_proto::line::Line;
 
 use crate::budget::Kind;
 use crate::client::Client;
 use crate::convert::operations;
 use crate::error::Error;
+use crate::service::{Service, if_implemented};
 use crate::types::{Finding, NodeId};
 
 /// What an [`Inventory`] covers.
@@ -103,13 +104,11 @@ impl Client {
             registered_only: scope == InventoryScope::Registered,
             without_node: if let InventoryScope::Without(node) = scope { node } else { 0 },
         };
-        let send = |line, request| async move {
-            match InventoryClient::new(line).get_inventory(request).await {
-                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-                reply => reply.map(|reply| reply.map(Some)),
-            }
+        let service = Service::new(InventoryClient::new);
+        let send = async |rpc: &mut InventoryClient<Line>, request| {
+            if_implemented(rpc.get_inventory(request).await)
         };
-        self.call_over(Kind::Local, request, send).await?.map(from_wire).transpose()
+        self.call(Kind::Local, &service, send, request).await?.map(from_wire).transpose()
     }
 }
 

@@ -12,6 +12,7 @@ use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
 use crate::fleet::WaitingReason;
+use crate::service::{ATELIER, AtelierClient};
 use crate::types::{Job, JobId, Phase, Warning};
 use crate::webhooks::WebhookInfo;
 use crate::workflow::WorkflowInfo;
@@ -177,10 +178,7 @@ impl Client {
     /// Changes nothing.
     pub async fn job_info(&self, job: JobId) -> Result<JobInfo, Error> {
         let request = wire::GetJobRequest { job_id: job.to_string() };
-        let reply = self
-            .call(Kind::Read, request, |mut rpc, request| async move { rpc.get_job(request).await })
-            .await?;
-        JobInfo::new(reply)
+        JobInfo::new(self.call(Kind::Read, &ATELIER, AtelierClient::get_job, request).await?)
     }
 
     /// Lists the requests to a served model, newest first.
@@ -211,11 +209,6 @@ impl Client {
         &self,
         request: wire::ListJobsRequest,
     ) -> Result<JobInfoPage, Error> {
-        let reply =
-            self.call(Kind::Read, request, |mut rpc, request| async move {
-                rpc.list_jobs(request).await
-            })
-            .await?;
-        JobInfoPage::new(reply)
+        JobInfoPage::new(self.call(Kind::Read, &ATELIER, AtelierClient::list_jobs, request).await?)
     }
 }

@@ -3,19 +3,22 @@
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::jobs_client::JobsClient;
 use atelier_proto::line::Line;
-use tonic::{Code, Status};
 
 use crate::budget::Kind;
-use crate::client::{Client, MESSAGE_BYTES_MAX};
+use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
 use crate::job_info::{JobInfo, JobInfoPage};
+use crate::service::{MESSAGE_BYTES_MAX, Service, TooOld};
 use crate::types::{JobId, Phase};
 
 /// The maximum number of jobs in one call of [`Client::delete_jobs`].
 pub const DELETE_JOBS_MAX: usize = 1_000;
 /// The maximum of [`KeptQuery::limit`].
 pub const KEPT_PAGE_JOBS_MAX: u32 = 100;
+
+pub(crate) const JOBS: Service<JobsClient<Line>> =
+    Service::new(|line| JobsClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX));
 
 /// The conditions of [`Client::find_jobs`]. The default selects every image job that the caller sees.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -88,7 +91,9 @@ impl Client {
         limit: u32,
         after: &str,
     ) -> Result<JobInfoPage, Error> {
-        self.search_page(convert::list_request(phases, limit, after), text).await
+        let list = Some(convert::list_request(phases, limit, after));
+        let request = wire::SearchJobsRequest { list, search: text.into(), tenant: String::new() };
+        self.search(request).await
     }
 
     /// Lists a page of the jobs that meet every condition of a query, newest first.
@@ -123,7 +128,7 @@ impl Client {
             wanted.as_deref().is_none_or(|wanted| wanted.is_empty() || found == Some(wanted))
         };
         if !page.jobs.iter().all(|job| meets(&query.pool, job.pool())) {
-            return Err(crate::pools::too_old("pools"));
+            return Err(crate::pools::NO_POOLS.into());
         }
         let is_filtered = |job: &JobInfo| meets(&query.tenant, Some(&job.tenant));
         page.jobs.iter().all(is_filtered).then_some(page).ok_or_else(|| Error::Conflict {
@@ -133,20 +138,9 @@ impl Client {
         })
     }
 
-    pub(crate) async fn search_page(
-        &self,
-        list: wire::ListJobsRequest,
-        text: &str,
-    ) -> Result<JobInfoPage, Error> {
-        let (search, tenant) = (text.to_owned(), String::new());
-        self.search(wire::SearchJobsRequest { list: Some(list), search, tenant }).await
-    }
-
     async fn search(&self, request: wire::SearchJobsRequest) -> Result<JobInfoPage, Error> {
-        let send = |line, request| async move {
-            stub(line).search_jobs(request).await.map_err(|it| too_old("search jobs", it))
-        };
-        JobInfoPage::new(self.call_over(Kind::Read, request, send).await?)
+        let service = JOBS.if_missing(TooOld::HttpOnly("search jobs"));
+        JobInfoPage::new(self.call(Kind::Read, &service, JobsClient::search_jobs, request).await?)
     }
 
     /// Lists a page of the kept jobs that have succeeded, including those that have been purged.
@@ -166,10 +160,8 @@ impl Client {
             purged: query.purged,
             search: query.search.clone().unwrap_or_default(),
         };
-        let send = |line, request| async move {
-            stub(line).list_kept_jobs(request).await.map_err(|it| too_old("list kept jobs", it))
-        };
-        let reply = self.call_over(Kind::Read, request, send).await?;
+        let service = JOBS.if_missing(TooOld::HttpOnly("list kept jobs"));
+        let reply = self.call(Kind::Read, &service, JobsClient::list_kept_jobs, request).await?;
         Ok(KeptPage {
             jobs: reply.jobs.into_iter().map(JobInfo::new).collect::<Result<_, _>>()?,
             damaged: ids(&reply.damaged)?,
@@ -194,11 +186,10 @@ impl Client {
             return Ok(DeletedJobs::default());
         }
         let job_ids = jobs.iter().map(JobId::to_string).collect();
-        let send = |line, request| async move {
-            stub(line).delete_jobs(request).await.map_err(|it| too_old("delete jobs", it))
-        };
+        let service = JOBS.if_missing(TooOld::HttpOnly("delete jobs"));
         let request = wire::DeleteJobsRequest { job_ids };
-        let reply = self.call_over(Kind::Repeatable("delete jobs"), request, send).await?;
+        let kind = Kind::Repeatable("delete jobs");
+        let reply = self.call(kind, &service, JobsClient::delete_jobs, request).await?;
         Ok(DeletedJobs {
             deleted: ids(&reply.deleted)?,
             kept: ids(&reply.kept)?,
@@ -208,19 +199,6 @@ impl Client {
     }
 }
 
-pub(crate) fn stub(line: Line) -> JobsClient<Line> {
-    JobsClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX)
-}
-
 fn ids(texts: &[String]) -> Result<Vec<JobId>, Error> {
     texts.iter().map(|text| convert::job_id(text)).collect()
-}
-
-pub(crate) fn too_old(action: &str, status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::failed_precondition(format!(
-            "this node is too old to {action} over gRPC; upgrade every node, or use the HTTP API"
-        )),
-        _ => status,
-    }
 }

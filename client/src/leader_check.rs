@@ -5,10 +5,10 @@
 //! which also tells where the others are; what it is not fit for goes to another one.
 
 use atelier_proto::client::v1 as wire;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::budget::{Budget, Failure};
-use crate::client::{Client, without_workers};
+use crate::client::{Client, response_from, without_workers};
 use crate::convert;
 use crate::error::Error;
 use crate::pool::Endpoint;
@@ -63,8 +63,8 @@ impl Client {
         let address = &endpoint.address;
         let mut rpc = Self::rpc(endpoint);
         let request = without_workers(tonic::Request::new(wire::ListMembersRequest {}));
-        let failed = match timeout(allowed, rpc.list_members(request)).await {
-            Ok(Ok(reply)) => match convert::members(reply.into_inner().members) {
+        let failed = match response_from(endpoint, allowed, rpc.list_members(request)).await {
+            Ok(reply) => match convert::members(reply.members) {
                 Ok(members) => {
                     self.pool().seen(address, Instant::now());
                     self.meet(&members);
@@ -72,8 +72,7 @@ impl Client {
                 }
                 Err(error) => Failure::new(address, &tonic::Status::internal(error.to_string())),
             },
-            Ok(Err(status)) => Failure::new(address, &status),
-            Err(_) => Failure::timeout(address, allowed),
+            Err(failure) => failure,
         };
         if failed.is_denial() {
             self.note_members_denied();

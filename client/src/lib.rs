@@ -72,6 +72,7 @@ mod regions;
 mod request;
 mod retry;
 mod served;
+mod service;
 mod settings;
 mod survey;
 mod types;

@@ -3,11 +3,14 @@
 use atelier_proto::client::v1 as wire;
 
 use crate::budget::Kind;
-use crate::client::{Client, Rpc};
+use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
-use crate::pools::too_old;
+use crate::pools::POOLS_LEVEL;
+use crate::service::{ATELIER, AtelierClient, TooOld};
 use crate::types::{Author, SettingChange, Settings};
+
+const NO_LISTS: TooOld = TooOld::Level("support list settings", POOLS_LEVEL);
 
 /// A setting whose value is a list of names.
 ///
@@ -38,8 +41,8 @@ impl Client {
     ///
     /// A pool's tenants are included only if they are set. An older cluster has none.
     pub async fn settings_and_lists(&self) -> Result<(Settings, Vec<ListSetting>), Error> {
-        let send = |mut rpc: Rpc, request| async move { rpc.get_settings(request).await };
-        with_lists(self.call(Kind::Read, wire::GetSettingsRequest {}, send).await?)
+        let request = wire::GetSettingsRequest {};
+        with_lists(self.call(Kind::Read, &ATELIER, AtelierClient::get_settings, request).await?)
     }
 
     /// As [`Client::set_settings`], and replaces the items of `lists` in the same change.
@@ -59,7 +62,7 @@ impl Client {
     ) -> Result<(Settings, Vec<ListSetting>), Error> {
         // An older node would apply the other changes alone.
         if !lists.is_empty() && self.settings_and_lists().await?.1.is_empty() {
-            return Err(too_old("list settings"));
+            return Err(NO_LISTS.into());
         }
         let list = |it: &ListSetting| wire::ListSetting {
             key: it.key.clone(),
@@ -72,12 +75,11 @@ impl Client {
             author: Some(convert::author_to_wire(author)),
             lists: lists.iter().map(list).collect(),
         };
-        let send = |mut rpc: Rpc, request| async move { rpc.set_settings(request).await };
-        let reply = self.call(Kind::Change("change the settings"), request, send).await?;
+        let kind = Kind::Change("change the settings");
+        let reply = self.call(kind, &ATELIER, AtelierClient::set_settings, request).await?;
         // During an upgrade, the change may have reached another node than the check.
         if !lists.is_empty() && reply.lists.is_empty() {
-            let cause = too_old("list settings");
-            let message = format!("only the settings that are no lists were changed: {cause}");
+            let message = format!("only the settings that are no lists were changed: {NO_LISTS}");
             return Err(Error::Conflict { message, leader: None });
         }
         with_lists(reply)

@@ -1,11 +1,13 @@
 //! Calls about the members of the cluster.
 
 use atelier_proto::client::v1 as wire;
+use atelier_proto::line::Line;
 
 use crate::budget::Kind;
-use crate::client::{Client, Rpc, without_workers};
+use crate::client::{Client, without_workers};
 use crate::convert::{self, operations};
 use crate::error::Error;
+use crate::service::{ATELIER, AtelierClient};
 use crate::types::{Member, MemberChange, NodeId};
 
 impl Client {
@@ -21,15 +23,17 @@ impl Client {
     }
 
     pub(crate) async fn wire_members(&self) -> Result<Vec<wire::Member>, Error> {
-        let send = |mut rpc: Rpc, request| async move { rpc.list_members(request).await };
-        Ok(self.call(Kind::Read, wire::ListMembersRequest {}, send).await?.members)
+        let request = wire::ListMembersRequest {};
+        Ok(self.call(Kind::Read, &ATELIER, AtelierClient::list_members, request).await?.members)
     }
 
     /// An older node lists its ephemeral workers too.
     pub(crate) async fn permanent_members(&self) -> Result<Vec<Member>, Error> {
-        let send =
-            |mut rpc: Rpc, request| async move { rpc.list_members(without_workers(request)).await };
-        convert::members(self.call(Kind::Local, wire::ListMembersRequest {}, send).await?.members)
+        let send = async |rpc: &mut AtelierClient<Line>, request| {
+            rpc.list_members(without_workers(request)).await
+        };
+        let request = wire::ListMembersRequest {};
+        convert::members(self.call(Kind::Local, &ATELIER, send, request).await?.members)
     }
 
     /// Adds a learner at an address under a new id; start its process with that id. `why` is the
@@ -43,12 +47,8 @@ impl Client {
     /// When dropped the outcome is unknown: list the members.
     pub async fn add_member(&self, address: &str, why: &str) -> Result<Member, Error> {
         let request = operations::add_member(&self.options().who, address, why);
-        let reply = self
-            .call(Kind::Change("add the member"), request, |mut rpc, request| async move {
-                rpc.add_member(request).await
-            })
-            .await?;
-        convert::member(reply)
+        let kind = Kind::Change("add the member");
+        convert::member(self.call(kind, &ATELIER, AtelierClient::add_member, request).await?)
     }
 
     /// Makes a learner that has caught up a voter.
@@ -67,12 +67,8 @@ impl Client {
         how: impl Into<MemberChange<'_>>,
     ) -> Result<Member, Error> {
         let request = operations::promote_member(&self.options().who, node, how.into());
-        let reply = self
-            .call(Kind::Change("promote the member"), request, |mut rpc, request| async move {
-                rpc.promote_member(request).await
-            })
-            .await?;
-        convert::member(reply)
+        let kind = Kind::Change("promote the member");
+        convert::member(self.call(kind, &ATELIER, AtelierClient::promote_member, request).await?)
     }
 
     /// Removes a member, once the others have copied its data.
@@ -93,10 +89,8 @@ impl Client {
         how: impl Into<MemberChange<'_>>,
     ) -> Result<(), Error> {
         let request = operations::remove_member(&self.options().who, node, how.into());
-        self.call(Kind::Change("remove the member"), request, |mut rpc, request| async move {
-            rpc.remove_member(request).await
-        })
-        .await?;
+        let kind = Kind::Change("remove the member");
+        self.call(kind, &ATELIER, AtelierClient::remove_member, request).await?;
         Ok(())
     }
 }

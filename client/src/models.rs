@@ -1,26 +1,24 @@
 //! Requests about model versions, rollouts and LoRAs. Those that send files are in `upload`.
 
-use std::future::Future;
-
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::models_client::ModelsClient;
 use atelier_proto::line::Line;
-use futures_util::TryFutureExt;
-use tonic::{Code, Request, Response, Status};
 
 use crate::budget::Kind;
-use crate::client::{Client, MESSAGE_BYTES_MAX};
+use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
+use crate::service::{MESSAGE_BYTES_MAX, Service, TooOld};
 use crate::types::{Author, LoraEntry, Models, RolloutRequest};
-
-/// The generated stub of the `Models` service.
-pub(crate) type ModelsRpc = ModelsClient<Line>;
 
 /// The feature level from which a cluster has the model registry.
 pub const MODEL_REGISTRY_LEVEL: u32 = 8;
 const VERSION_NAME_BYTES_MAX: usize = 64;
 const LORA_NAME_BYTES_MAX: usize = 128;
+
+pub(crate) const MODELS: Service<ModelsClient<Line>> =
+    Service::new(|line| ModelsClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .if_missing(TooOld::Registry);
 
 impl Client {
     /// Reads the model versions, the rollout, and what each node has.
@@ -32,15 +30,15 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing.
     pub async fn models(&self) -> Result<Models, Error> {
-        let send = |mut rpc: ModelsRpc, request| async move { rpc.get_models(request).await };
-        self.call_models(Kind::Read, wire::GetModelsRequest {}, send).await.map(convert::models)
+        let request = wire::GetModelsRequest {};
+        self.call(Kind::Read, &MODELS, ModelsClient::get_models, request).await.map(convert::models)
     }
 
     pub(crate) async fn feature_level(&self) -> Result<u32, Error> {
-        let send = |mut rpc: ModelsRpc, request| async move {
+        let send = async |rpc: &mut ModelsClient<Line>, request| {
             rpc.get_models(crate::client::without_workers(request)).await
         };
-        Ok(self.call_models(Kind::Read, wire::GetModelsRequest {}, send).await?.features)
+        Ok(self.call(Kind::Read, &MODELS, send, wire::GetModelsRequest {}).await?.features)
     }
 
     /// Names and pins the version that the nodes have loaded, without a copy or a restart.
@@ -56,9 +54,8 @@ impl Client {
         check_version_name(name)?;
         let author = Some(convert::author_to_wire(author));
         let request = wire::AdoptModelRequest { name: name.to_owned(), author };
-        let send = |mut rpc: ModelsRpc, request| async move { rpc.adopt_model(request).await };
         let kind = Kind::Repeatable("adopt the model");
-        self.call_models(kind, request, send).await.map(convert::models)
+        self.call(kind, &MODELS, ModelsClient::adopt_model, request).await.map(convert::models)
     }
 
     /// Removes a version from the registry. The nodes then delete the files that only it uses.
@@ -72,9 +69,8 @@ impl Client {
     pub async fn remove_model(&self, name: &str, author: &Author) -> Result<Models, Error> {
         let author = Some(convert::author_to_wire(author));
         let request = wire::RemoveModelRequest { name: name.to_owned(), author };
-        let send = |mut rpc: ModelsRpc, request| async move { rpc.remove_model(request).await };
         let kind = Kind::Repeatable("remove the model");
-        self.call_models(kind, request, send).await.map(convert::models)
+        self.call(kind, &MODELS, ModelsClient::remove_model, request).await.map(convert::models)
     }
 
     /// Starts a rollout, at most once however often the request is retried.
@@ -102,9 +98,8 @@ impl Client {
             request_id: self.request_id(),
             author: Some(convert::author_to_wire(author)),
         };
-        let send = |mut rpc: ModelsRpc, request| async move { rpc.start_rollout(request).await };
         let kind = if rollout.dry_run { Kind::Read } else { Kind::Repeatable("start the rollout") };
-        self.call_models(kind, request, send).await.map(convert::models)
+        self.call(kind, &MODELS, ModelsClient::start_rollout, request).await.map(convert::models)
     }
 
     /// Ends the canary phase of the rollout with this number, and switches the other nodes.
@@ -118,9 +113,8 @@ impl Client {
     pub async fn promote_rollout(&self, rollout: u64, author: &Author) -> Result<Models, Error> {
         let author = Some(convert::author_to_wire(author));
         let request = wire::PromoteRolloutRequest { rollout, author };
-        let send = |mut rpc: ModelsRpc, request| async move { rpc.promote_rollout(request).await };
         let kind = Kind::Repeatable("promote the rollout");
-        self.call_models(kind, request, send).await.map(convert::models)
+        self.call(kind, &MODELS, ModelsClient::promote_rollout, request).await.map(convert::models)
     }
 
     /// Aborts the rollout with this number. If it has succeeded, starts one that reverts it.
@@ -134,8 +128,8 @@ impl Client {
     pub async fn roll_back(&self, rollout: u64, author: &Author) -> Result<Models, Error> {
         let author = Some(convert::author_to_wire(author));
         let request = wire::RollBackRequest { rollout, request_id: self.request_id(), author };
-        let send = |mut rpc: ModelsRpc, request| async move { rpc.roll_back(request).await };
-        self.call_models(Kind::Repeatable("roll back"), request, send).await.map(convert::models)
+        let kind = Kind::Repeatable("roll back");
+        self.call(kind, &MODELS, ModelsClient::roll_back, request).await.map(convert::models)
     }
 
     /// Lists the registered LoRAs and those in the nodes' `loras/` folders, by name.
@@ -149,8 +143,7 @@ impl Client {
     /// Changes nothing.
     pub async fn loras(&self, refresh: bool) -> Result<Vec<LoraEntry>, Error> {
         let request = wire::ListLorasRequest { refresh };
-        let send = |mut rpc: ModelsRpc, request| async move { rpc.list_loras(request).await };
-        self.call_models(Kind::Read, request, send).await.map(convert::loras)
+        self.call(Kind::Read, &MODELS, ModelsClient::list_loras, request).await.map(convert::loras)
     }
 
     /// Removes a LoRA from the registry, and returns the remaining ones. Accepted jobs keep it.
@@ -163,28 +156,13 @@ impl Client {
     pub async fn remove_lora(&self, name: &str, author: &Author) -> Result<Vec<LoraEntry>, Error> {
         let author = Some(convert::author_to_wire(author));
         let request = wire::RemoveLoraRequest { name: name.to_owned(), author };
-        let send = |mut rpc: ModelsRpc, request| async move { rpc.remove_lora(request).await };
         let kind = Kind::Repeatable("remove the LoRA");
-        self.call_models(kind, request, send).await.map(convert::loras)
+        self.call(kind, &MODELS, ModelsClient::remove_lora, request).await.map(convert::loras)
     }
 
     /// Never 0, which is what a request without an id has.
     fn request_id(&self) -> u64 {
         self.options().entropy.draw().max(1)
-    }
-
-    async fn call_models<Q, R, F>(
-        &self,
-        kind: Kind,
-        message: Q,
-        send: impl Fn(ModelsRpc, Request<Q>) -> F,
-    ) -> Result<R, Error>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        let send = move |line, request| send(rpc(line), request).map_err(explain_unimplemented);
-        self.call_over(kind, message, send).await
     }
 }
 
@@ -221,27 +199,7 @@ pub fn check_lora_name(name: &str) -> Result<(), Error> {
 
 /// Refuses a cluster that is below the registry's feature level.
 pub(crate) fn check_level(features: u32) -> Result<(), Error> {
-    (features >= MODEL_REGISTRY_LEVEL).then_some(()).ok_or_else(|| Error::Conflict {
-        message: format!(
-            "the model registry needs feature level {MODEL_REGISTRY_LEVEL}, but the cluster is at \
-             level {features}; upgrade every node"
-        ),
-        leader: None,
-    })
-}
-
-pub(crate) fn rpc(line: Line) -> ModelsRpc {
-    ModelsClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX)
-}
-
-/// Turns the response of a node without the `Models` service into a refusal with a remedy.
-pub(crate) fn explain_unimplemented(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::failed_precondition(
-            "the node runs an older atelierd, which has no model registry; upgrade every node",
-        ),
-        _ => status,
-    }
+    crate::service::check_level("the model registry needs", MODEL_REGISTRY_LEVEL, features)
 }
 
 #[cfg(test)]

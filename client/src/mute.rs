@@ -4,12 +4,16 @@ use std::time::Duration;
 
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::regions_client::RegionsClient;
+use atelier_proto::line::Line;
 
 use crate::budget::Kind;
 use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
+use crate::service::Service;
 use crate::types::{Author, NodeId};
+
+const MUTING: Service<RegionsClient<Line>> = Service::new(RegionsClient::new);
 
 /// The nodes to mute, and for how long.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,8 +55,8 @@ impl Client {
     /// # Errors
     /// [`Error::Unavailable`] and [`Error::Deadline`] when the node does not respond.
     pub async fn unmute(&self) -> Result<(), Error> {
-        let send = |line, request| async move { RegionsClient::new(line).unmute(request).await };
-        self.call_over(Kind::Local, wire::UnmuteRequest {}, send).await.map(drop)
+        let request = wire::UnmuteRequest {};
+        self.call(Kind::Local, &MUTING, RegionsClient::unmute, request).await.map(drop)
     }
 
     async fn send_mute(&self, kind: Kind, plan: &MutePlan, dry_run: bool) -> Result<(), Error> {
@@ -63,7 +67,6 @@ impl Client {
             dry_run,
             author: Some(convert::author_to_wire(&plan.author)),
         };
-        let send = |line, request| async move { RegionsClient::new(line).mute(request).await };
-        self.call_over(kind, request, send).await.map(drop)
+        self.call(kind, &MUTING, RegionsClient::mute, request).await.map(drop)
     }
 }

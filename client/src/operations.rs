@@ -6,6 +6,7 @@ use crate::budget::Kind;
 use crate::client::Client;
 use crate::convert::{self, operations};
 use crate::error::Error;
+use crate::service::{ATELIER, AtelierClient};
 use crate::types::{
     Backup, Examination, MarkDigest, Member, MemberChange, MemberUpdate, NodeId, Replacement,
     Snapshot,
@@ -28,12 +29,8 @@ impl Client {
         how: impl Into<MemberChange<'_>>,
     ) -> Result<Member, Error> {
         let request = operations::demote_member(&self.options().who, node, how.into());
-        let reply = self
-            .call(Kind::Change("demote the member"), request, |mut rpc, request| async move {
-                rpc.demote_member(request).await
-            })
-            .await?;
-        convert::member(reply)
+        let kind = Kind::Change("demote the member");
+        convert::member(self.call(kind, &ATELIER, AtelierClient::demote_member, request).await?)
     }
 
     /// Replaces a member in one change, once the new member has caught up. Allow a long deadline:
@@ -58,12 +55,8 @@ impl Client {
     ) -> Result<Member, Error> {
         let request =
             operations::replace_member(&self.options().who, node, replacement, how.into());
-        let reply = self
-            .call(Kind::Change("replace the member"), request, |mut rpc, request| async move {
-                rpc.replace_member(request).await
-            })
-            .await?;
-        convert::member(reply)
+        let kind = Kind::Change("replace the member");
+        convert::member(self.call(kind, &ATELIER, AtelierClient::replace_member, request).await?)
     }
 
     /// Changes whether a member is draining, and its labels. Safe to retry.
@@ -77,12 +70,8 @@ impl Client {
     /// When dropped the outcome is unknown: list the members.
     pub async fn set_member(&self, node: NodeId, update: &MemberUpdate) -> Result<Member, Error> {
         let request = operations::set_member(&self.options().who, node, update);
-        let reply = self
-            .call(Kind::Change("change the member"), request, |mut rpc, request| async move {
-                rpc.set_member(request).await
-            })
-            .await?;
-        convert::member(reply)
+        let kind = Kind::Change("change the member");
+        convert::member(self.call(kind, &ATELIER, AtelierClient::set_member, request).await?)
     }
 
     /// Transfers leadership and returns the new leader. The default target is the voter with the
@@ -96,11 +85,8 @@ impl Client {
     /// When dropped the outcome is unknown: ask for the status.
     pub async fn transfer_leader(&self, to: Option<NodeId>) -> Result<NodeId, Error> {
         let request = wire::TransferLeaderRequest { node: to.unwrap_or(0) };
-        let reply = self
-            .call(Kind::Change("hand the lead over"), request, |mut rpc, request| async move {
-                rpc.transfer_leader(request).await
-            })
-            .await?;
+        let kind = Kind::Change("hand the lead over");
+        let reply = self.call(kind, &ATELIER, AtelierClient::transfer_leader, request).await?;
         Ok(reply.leader)
     }
 
@@ -112,11 +98,8 @@ impl Client {
     /// # Cancel safety
     /// When dropped the snapshot is still taken.
     pub async fn take_snapshot(&self) -> Result<Snapshot, Error> {
-        let reply = self
-            .call(Kind::Local, wire::TakeSnapshotRequest {}, |mut rpc, request| async move {
-                rpc.take_snapshot(request).await
-            })
-            .await?;
+        let request = wire::TakeSnapshotRequest {};
+        let reply = self.call(Kind::Local, &ATELIER, AtelierClient::take_snapshot, request).await?;
         Ok(Snapshot { log_index: reply.log_index, bytes: reply.bytes })
     }
 
@@ -131,11 +114,8 @@ impl Client {
     /// # Cancel safety
     /// When dropped the backup is still made.
     pub async fn back_up(&self) -> Result<Option<Backup>, Error> {
-        let reply = self
-            .call(Kind::Local, wire::BackUpRequest {}, |mut rpc, request| async move {
-                rpc.back_up(request).await
-            })
-            .await?;
+        let request = wire::BackUpRequest {};
+        let reply = self.call(Kind::Local, &ATELIER, AtelierClient::back_up, request).await?;
         let wire::BackUpReply { place, log_index, bytes, pictures, missing } = reply;
         Ok((!place.is_empty()).then_some(Backup { place, log_index, bytes, pictures, missing }))
     }
@@ -149,11 +129,8 @@ impl Client {
     /// # Cancel safety
     /// When dropped there may be an unused mark.
     pub async fn place_mark(&self) -> Result<u64, Error> {
-        let reply = self
-            .call(Kind::Read, wire::PlaceMarkRequest {}, |mut rpc, request| async move {
-                rpc.place_mark(request).await
-            })
-            .await?;
+        let request = wire::PlaceMarkRequest {};
+        let reply = self.call(Kind::Read, &ATELIER, AtelierClient::place_mark, request).await?;
         Ok(reply.log_index)
     }
 
@@ -168,11 +145,7 @@ impl Client {
     /// Changes nothing.
     pub async fn digest_at(&self, log_index: u64) -> Result<MarkDigest, Error> {
         let request = wire::DigestAtRequest { log_index };
-        let reply =
-            self.call(Kind::Local, request, |mut rpc, request| async move {
-                rpc.digest_at(request).await
-            })
-            .await?;
+        let reply = self.call(Kind::Local, &ATELIER, AtelierClient::digest_at, request).await?;
         Ok(MarkDigest { node: reply.node, state_digest: reply.state_digest })
     }
 
@@ -185,11 +158,8 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing.
     pub async fn examine(&self) -> Result<Examination, Error> {
-        let reply = self
-            .call(Kind::Local, wire::ExamineRequest::default(), |mut rpc, request| async move {
-                rpc.examine(request).await
-            })
-            .await?;
+        let request = wire::ExamineRequest::default();
+        let reply = self.call(Kind::Local, &ATELIER, AtelierClient::examine, request).await?;
         operations::examination(reply)
     }
 }

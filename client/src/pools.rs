@@ -1,24 +1,25 @@
 //! Pools: named queues whose jobs run on ComfyUI or on other image servers.
 
-use std::future::Future;
-
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::pools_client::PoolsClient;
 use atelier_proto::line::Line;
-use futures_util::TryFutureExt;
-use tonic::{Code, Request, Response, Status};
 
 use crate::budget::Kind;
-use crate::client::{Client, MESSAGE_BYTES_MAX};
+use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
 use crate::job_info::JobInfoPage;
+use crate::jobs::JobQuery;
+use crate::service::{MESSAGE_BYTES_MAX, Service, TooOld};
 use crate::types::{Author, Phase};
 
 /// The feature level from which a cluster has pools, workflows and list settings.
 pub const POOLS_LEVEL: u32 = 21;
 
-pub(crate) type PoolsRpc = PoolsClient<Line>;
+pub(crate) const NO_POOLS: TooOld = TooOld::Level("support pools", POOLS_LEVEL);
+pub(crate) const POOLS: Service<PoolsClient<Line>> =
+    Service::new(|line| PoolsClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .if_missing(NO_POOLS);
 
 /// A pool, with its queue and its workers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,8 +57,8 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing.
     pub async fn list_pools(&self) -> Result<Vec<PoolInfo>, Error> {
-        let send = |mut rpc: PoolsRpc, request| async move { rpc.list_pools(request).await };
-        let reply = self.call_pools(Kind::Read, wire::ListPoolsRequest {}, send).await?;
+        let request = wire::ListPoolsRequest {};
+        let reply = self.call(Kind::Read, &POOLS, PoolsClient::list_pools, request).await?;
         Ok(reply.pools.into_iter().map(pool_info).collect())
     }
 
@@ -80,8 +81,8 @@ impl Client {
     ) -> Result<PoolInfo, Error> {
         let author = Some(convert::author_to_wire(author));
         let request = wire::AddPoolRequest { name: name.into(), protocol: protocol.into(), author };
-        let send = |mut rpc: PoolsRpc, request| async move { rpc.add_pool(request).await };
-        self.call_pools(Kind::Repeatable("add the pool"), request, send).await.map(pool_info)
+        let kind = Kind::Repeatable("add the pool");
+        self.call(kind, &POOLS, PoolsClient::add_pool, request).await.map(pool_info)
     }
 
     /// Removes a pool. Its finished jobs stay.
@@ -95,8 +96,8 @@ impl Client {
     pub async fn remove_pool(&self, name: &str, author: &Author) -> Result<(), Error> {
         let author = Some(convert::author_to_wire(author));
         let request = wire::RemovePoolRequest { name: name.into(), author };
-        let send = |mut rpc: PoolsRpc, request| async move { rpc.remove_pool(request).await };
-        self.call_pools(Kind::Repeatable("remove the pool"), request, send).await.map(drop)
+        let kind = Kind::Repeatable("remove the pool");
+        self.call(kind, &POOLS, PoolsClient::remove_pool, request).await.map(drop)
     }
 
     /// As [`Client::job_infos`] for one pool, or as [`Client::search_jobs`] unless `text` is empty.
@@ -114,32 +115,13 @@ impl Client {
         limit: u32,
         after: &str,
     ) -> Result<JobInfoPage, Error> {
-        let list = convert::list_request(phases, limit, after);
-        let list = wire::ListJobsRequest { pool: pool.to_owned(), ..list };
-        let page = match text {
-            "" => self.list_page(list).await?,
-            text => self.search_page(list, text).await?,
+        let query = JobQuery {
+            phases: phases.to_vec(),
+            pool: Some(pool.to_owned()),
+            search: Some(text.to_owned()),
+            ..JobQuery::default()
         };
-        // An older node lists the image jobs instead.
-        let is_filtered = pool.is_empty() || page.jobs.iter().all(|job| job.pool() == Some(pool));
-        is_filtered.then_some(page).ok_or_else(|| too_old("pools"))
-    }
-
-    pub(crate) async fn call_pools<Q, R, F>(
-        &self,
-        kind: Kind,
-        message: Q,
-        send: impl Fn(PoolsRpc, Request<Q>) -> F,
-    ) -> Result<R, Error>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        let send = move |line, request| {
-            let rpc = PoolsRpc::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            send(rpc, request).map_err(explain_unimplemented)
-        };
-        self.call_over(kind, message, send).await
+        self.find_jobs(&query, limit, after).await
     }
 }
 
@@ -155,21 +137,5 @@ fn pool_info(pool: wire::Pool) -> PoolInfo {
         jobs_max: pool.jobs_max,
         workers: pool.workers,
         slots: pool.slots,
-    }
-}
-
-/// The error for a node that lacks or ignores `what`, which is in the plural.
-pub(crate) fn too_old(what: &str) -> Error {
-    let message = format!(
-        "this node does not support {what}, which need feature level {POOLS_LEVEL}; upgrade every \
-         node"
-    );
-    Error::Conflict { message, leader: None }
-}
-
-pub(crate) fn explain_unimplemented(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::failed_precondition(too_old("pools").to_string()),
-        _ => status,
     }
 }

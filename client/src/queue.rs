@@ -3,10 +3,11 @@
 use atelier_proto::client::v1 as wire;
 
 use crate::budget::Kind;
-use crate::client::{Client, Rpc};
+use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
 use crate::request::JobRequest;
+use crate::service::{ATELIER, AtelierClient};
 use crate::types::{Accepted, Author, BatchOutcome, JobId, Phase, Purged, QueueStats};
 
 /// The maximum number of jobs in a batch.
@@ -42,8 +43,8 @@ impl Client {
         &self,
         request: wire::SubmitBatchRequest,
     ) -> Result<wire::SubmitBatchReply, Error> {
-        let send = |mut rpc: Rpc, request| async move { rpc.submit_batch(request).await };
-        self.call(Kind::Repeatable("submit the batch"), request, send).await
+        let kind = Kind::Repeatable("submit the batch");
+        self.call(kind, &ATELIER, AtelierClient::submit_batch, request).await
     }
 
     /// Submits a failed job again as a new one. Repeating the request returns the same new job.
@@ -58,12 +59,8 @@ impl Client {
     /// When dropped the outcome is unknown: retry again.
     pub async fn retry(&self, job: JobId) -> Result<Accepted, Error> {
         let request = wire::RetryJobRequest { job_id: job.to_string() };
-        let reply = self
-            .call(Kind::Repeatable("retry the job"), request, |mut rpc, request| async move {
-                rpc.retry_job(request).await
-            })
-            .await?;
-        convert::accepted(&reply)
+        let kind = Kind::Repeatable("retry the job");
+        convert::accepted(&self.call(kind, &ATELIER, AtelierClient::retry_job, request).await?)
     }
 
     /// Deletes up to 1,000 finished jobs by id. Unfinished and unknown jobs are skipped, and not
@@ -104,8 +101,7 @@ impl Client {
     }
 
     async fn do_purge(&self, kind: Kind, request: wire::PurgeJobsRequest) -> Result<Purged, Error> {
-        let send = |mut rpc: Rpc, request| async move { rpc.purge_jobs(request).await };
-        let reply = self.call(kind, request, send).await?;
+        let reply = self.call(kind, &ATELIER, AtelierClient::purge_jobs, request).await?;
         Ok(convert::purged(reply))
     }
 
@@ -118,11 +114,7 @@ impl Client {
     /// Changes nothing.
     pub async fn queue_stats(&self) -> Result<QueueStats, Error> {
         let request = wire::QueueStatsRequest {};
-        let reply =
-            self.call(Kind::Read, request, |mut rpc, request| async move {
-                rpc.queue_stats(request).await
-            })
-            .await?;
+        let reply = self.call(Kind::Read, &ATELIER, AtelierClient::queue_stats, request).await?;
         Ok(convert::queue_stats(reply))
     }
 }

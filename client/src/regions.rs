@@ -1,25 +1,23 @@
 //! Requests about regions, worker health and the record of drills.
 
-use std::future::Future;
 use std::time::Duration;
 
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::regions_client::RegionsClient;
 use atelier_proto::line::Line;
-use futures_util::TryFutureExt;
-use tonic::{Code, Request, Response, Status};
 
 use crate::budget::Kind;
 use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
+use crate::service::{Service, TooOld};
 use crate::types::{Author, RegionsStatus};
-
-/// The generated stub of the `Regions` service.
-pub(crate) type RegionsRpc = RegionsClient<Line>;
 
 /// The feature level from which a cluster has an active region and worker health.
 pub const REGIONS_LEVEL: u32 = 9;
+
+const REGIONS: Service<RegionsClient<Line>> =
+    Service::new(RegionsClient::new).if_missing(TooOld::Level("support regions", REGIONS_LEVEL));
 
 impl Client {
     /// Reads the regions, the health of the workers and the last drill.
@@ -33,8 +31,9 @@ impl Client {
     /// # Cancel safety
     /// Changes nothing.
     pub async fn regions(&self) -> Result<RegionsStatus, Error> {
-        let send = |mut rpc: RegionsRpc, request| async move { rpc.get_regions(request).await };
-        self.call_regions(Kind::Read, wire::GetRegionsRequest {}, send).await.map(convert::regions)
+        let request = wire::GetRegionsRequest {};
+        let reply = self.call(Kind::Read, &REGIONS, RegionsClient::get_regions, request).await?;
+        Ok(convert::regions(reply))
     }
 
     /// Makes a region the primary and the active one; with `None`, no region is preferred.
@@ -55,10 +54,9 @@ impl Client {
             region: region.unwrap_or_default().to_owned(),
             author: Some(convert::author_to_wire(author)),
         };
-        let send =
-            |mut rpc: RegionsRpc, request| async move { rpc.set_primary_region(request).await };
         let kind = Kind::Repeatable("set the primary region");
-        self.call_regions(kind, request, send).await.map(convert::regions)
+        let reply = self.call(kind, &REGIONS, RegionsClient::set_primary_region, request).await?;
+        Ok(convert::regions(reply))
     }
 
     /// Makes a region the active one; with `None`, the primary.
@@ -83,9 +81,8 @@ impl Client {
             force,
             author: Some(convert::author_to_wire(author)),
         };
-        let send = |mut rpc: RegionsRpc, request| async move { rpc.switch_region(request).await };
         let kind = Kind::Repeatable("switch the region");
-        self.call_regions(kind, request, send).await.map(convert::regions)
+        self.call(kind, &REGIONS, RegionsClient::switch_region, request).await.map(convert::regions)
     }
 
     /// Records the result of a drill as the cluster's last one.
@@ -109,34 +106,7 @@ impl Client {
             drill: Some(wire::Drill { target: target.to_owned(), passed, rto_ms, at_ms: 0 }),
             author: Some(convert::author_to_wire(author)),
         };
-        let send = |mut rpc: RegionsRpc, request| async move { rpc.record_drill(request).await };
         let kind = Kind::Repeatable("record the drill");
-        self.call_regions(kind, request, send).await.map(convert::regions)
-    }
-
-    pub(crate) async fn call_regions<Q, R, F>(
-        &self,
-        kind: Kind,
-        message: Q,
-        send: impl Fn(RegionsRpc, Request<Q>) -> F,
-    ) -> Result<R, Error>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        let send = move |line, request| {
-            send(RegionsRpc::new(line), request).map_err(explain_unimplemented)
-        };
-        self.call_over(kind, message, send).await
-    }
-}
-
-fn explain_unimplemented(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::failed_precondition(format!(
-            "this node does not support regions, which need feature level {REGIONS_LEVEL}; \
-             upgrade every node"
-        )),
-        _ => status,
+        self.call(kind, &REGIONS, RegionsClient::record_drill, request).await.map(convert::regions)
     }
 }

@@ -5,6 +5,7 @@ use atelier_proto::client::v1 as wire;
 use crate::budget::Kind;
 use crate::client::Client;
 use crate::error::Error;
+use crate::service::{ATELIER, AtelierClient};
 use crate::types::{Job, Member, NodeId};
 
 /// Precedes a served model's name in [`Member::model`] and [`Job::model`].
@@ -56,11 +57,7 @@ impl Client {
     /// Changes nothing.
     pub async fn served_queues(&self) -> Result<Vec<ServedQueue>, Error> {
         let request = wire::QueueStatsRequest {};
-        let reply =
-            self.call(Kind::Read, request, |mut rpc, request| async move {
-                rpc.queue_stats(request).await
-            })
-            .await?;
+        let reply = self.call(Kind::Read, &ATELIER, AtelierClient::queue_stats, request).await?;
         Ok(reply.served.into_iter().map(queue).collect())
     }
 }

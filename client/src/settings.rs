@@ -6,6 +6,7 @@ use crate::budget::Kind;
 use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
+use crate::service::{ATELIER, AtelierClient};
 use crate::types::{Author, SettingChange, Settings, SettingsVersion, TrailRecord};
 
 impl Client {
@@ -50,11 +51,8 @@ impl Client {
     /// Changes nothing.
     pub async fn settings_history(&self) -> Result<Vec<SettingsVersion>, Error> {
         let request = wire::SettingsHistoryRequest {};
-        let reply = self
-            .call(Kind::Read, request, |mut rpc, request| async move {
-                rpc.settings_history(request).await
-            })
-            .await?;
+        let reply =
+            self.call(Kind::Read, &ATELIER, AtelierClient::settings_history, request).await?;
         convert::history(reply)
     }
 
@@ -67,9 +65,7 @@ impl Client {
     /// Changes nothing.
     pub async fn trail(&self, limit: u32) -> Result<Vec<TrailRecord>, Error> {
         let request = wire::TrailRequest { limit };
-        let reply = self
-            .call(Kind::Read, request, |mut rpc, request| async move { rpc.trail(request).await })
-            .await?;
+        let reply = self.call(Kind::Read, &ATELIER, AtelierClient::trail, request).await?;
         Ok(convert::trail(reply))
     }
 }

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use atelier_proto::client::v1 as wire;
 use futures_util::future::join_all;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-use crate::budget::Failure;
-use crate::client::Client;
+use crate::client::{Client, response_from};
 use crate::convert;
 use crate::error::{Error, Tried};
 use crate::leader_check::unconfirmed;
@@ -123,13 +122,13 @@ impl Client {
         let address = endpoint.address.clone();
         let mut rpc = Self::rpc(endpoint);
         let patience = ANSWER_TIMEOUT.min(self.options().deadline);
-        let failure = match timeout(patience, rpc.status(wire::StatusRequest {})).await {
-            Ok(Ok(reply)) => {
+        let sent = rpc.status(wire::StatusRequest {});
+        let failure = match response_from(endpoint, patience, sent).await {
+            Ok(reply) => {
                 self.pool().seen(&address, Instant::now());
-                return Answer { address, status: convert::status(reply.into_inner()) };
+                return Answer { address, status: convert::status(reply) };
             }
-            Ok(Err(status)) => Failure::new(&address, &status),
-            Err(_) => Failure::timeout(&address, patience),
+            Err(failure) => failure,
         };
         if failure.is_denial() {
             return Answer { address, status: Err(failure.into_error()) };

@@ -9,12 +9,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::control_nets_client::ControlNetsClient;
+use atelier_proto::client::v1::models_client::ModelsClient;
 
 use crate::client::Client;
-use crate::controlnets::{self, ControlNetEntry, check_controlnet_name};
+use crate::controlnets::{self, CONTROLNETS, ControlNetEntry, check_controlnet_name};
 use crate::convert;
 use crate::error::Error;
-use crate::models::{check_level, check_lora_name, check_version_name, rpc};
+use crate::models::{MODELS, check_level, check_lora_name, check_version_name};
+use crate::service::TooOld;
 use crate::types::{Author, LoraEntry, ModelVersion, Models};
 use local_file::{LocalFile, hash_all};
 use transfer::Upload;
@@ -126,9 +129,9 @@ impl Client {
                 .collect(),
             author: Some(convert::author_to_wire(author)),
         };
-        let send = |line, request| async move { rpc(line).add_model(request).await };
         let upload = Upload::new(self, hashed, on_progress);
-        upload.run("add the model", request, send).await.map(convert::models)
+        let reply = upload.run("add the model", &MODELS, ModelsClient::add_model, request).await?;
+        Ok(convert::models(reply))
     }
 
     /// Uploads a LoRA, registers or replaces it under a name, and returns all LoRAs.
@@ -162,9 +165,9 @@ impl Client {
             files: Some(wire::LoraFiles { weights, config }),
             author: Some(convert::author_to_wire(author)),
         };
-        let send = |line, request| async move { rpc(line).add_lora(request).await };
         let upload = Upload::new(self, hashed, on_progress);
-        upload.run("add the LoRA", request, send).await.map(convert::loras)
+        let reply = upload.run("add the LoRA", &MODELS, ModelsClient::add_lora, request).await?;
+        Ok(convert::loras(reply))
     }
 
     /// Uploads a ControlNet, registers or replaces it under a name, and returns all ControlNets.
@@ -192,10 +195,12 @@ impl Client {
             file: hashed.first().map(|file| file.blob()),
             author: Some(convert::author_to_wire(author)),
         };
-        let send =
-            |line, request| async move { controlnets::rpc(line).add_control_net(request).await };
+        let service = CONTROLNETS.if_missing(TooOld::Registry);
         let upload = Upload::new(self, hashed, on_progress);
-        upload.run("add the ControlNet", request, send).await.map(controlnets::entries)
+        let reply = upload
+            .run("add the ControlNet", &service, ControlNetsClient::add_control_net, request)
+            .await?;
+        Ok(controlnets::entries(reply))
     }
 }
 

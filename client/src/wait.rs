@@ -21,7 +21,7 @@ use tonic::{Status, Streaming};
 
 use crate::balancer::Wish;
 use crate::budget::{Backoff, Class, Failure};
-use crate::client::Client;
+use crate::client::{Client, response_from};
 use crate::error::{Error, Tried};
 use crate::job_info::JobInfo;
 use crate::pool::Endpoint;
@@ -234,11 +234,8 @@ impl Pump {
         }
         let mut rpc = Client::rpc(&self.endpoint);
         let wait = self.client.options().attempt_timeout;
-        match timeout(wait, rpc.r#await(poll_fn(move |context| named.poll_recv(context)))).await {
-            Ok(Ok(reply)) => Ok(Open { names, ends: reply.into_inner() }),
-            Ok(Err(status)) => Err(Failure::new(&self.endpoint.address, &status)),
-            Err(_) => Err(Failure::timeout(&self.endpoint.address, wait)),
-        }
+        let sent = rpc.r#await(poll_fn(move |context| named.poll_recv(context)));
+        Ok(Open { names, ends: response_from(&self.endpoint, wait, sent).await? })
     }
 
     /// Follows a stream until it fails, or until nothing has been waited for for a while.

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use atelier_proto::client::v1 as wire;
 use futures_util::Stream;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Code, Request, Streaming};
 
 use crate::balancer::Wish;
 use crate::budget::{Backoff, Class, Failure};
-use crate::client::Client;
+use crate::client::{Client, response_from};
 use crate::convert;
 use crate::error::{Error, Tried};
 use crate::job_info::JobInfo;
@@ -181,16 +181,15 @@ impl Watch {
         if let Some(left) = left {
             request.set_timeout(left);
         }
-        match timeout(wait, rpc.watch(request)).await {
-            Ok(Ok(reply)) => {
-                self.stream = Some(reply.into_inner());
+        match response_from(&self.endpoint, wait, rpc.watch(request)).await {
+            Ok(stream) => {
+                self.stream = Some(stream);
                 // Whoever streams the job also knows the members; the stream waits meanwhile.
                 self.client.learn_members().await;
                 self.silent_at = Instant::now() + self.client.options().watch_silence;
                 Ok(())
             }
-            Ok(Err(status)) => self.leave(Failure::new(&self.endpoint.address, &status)),
-            Err(_) => self.leave(Failure::timeout(&self.endpoint.address, wait)),
+            Err(failure) => self.leave(failure),
         }
     }
 

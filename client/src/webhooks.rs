@@ -3,17 +3,22 @@
 use std::fmt;
 
 use atelier_proto::client::v1 as wire;
-use tonic::{Code, Status};
+use atelier_proto::client::v1::jobs_client::JobsClient;
+use atelier_proto::line::Line;
 
 use crate::budget::Kind;
 use crate::client::Client;
 use crate::error::Error;
 use crate::job_info::JobInfo;
-use crate::jobs::stub;
+use crate::jobs::JOBS;
+use crate::service::{Service, TooOld};
 use crate::types::JobId;
 
 /// The feature level from which a cluster delivers webhooks.
 pub const WEBHOOKS_LEVEL: u32 = 25;
+
+const WEBHOOKS: Service<JobsClient<Line>> =
+    JOBS.if_missing(TooOld::Level("support webhooks", WEBHOOKS_LEVEL));
 
 /// A job's webhook and its delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,10 +103,8 @@ impl Client {
     /// Changes nothing.
     pub async fn webhook_secret(&self, tenant: &str) -> Result<WebhookSecret, Error> {
         let request = wire::GetWebhookSecretRequest { tenant: tenant.to_owned() };
-        let send = |line, request| async move {
-            stub(line).get_webhook_secret(request).await.map_err(unsupported)
-        };
-        let reply = self.call_over(Kind::Read, request, send).await?;
+        let reply =
+            self.call(Kind::Read, &WEBHOOKS, JobsClient::get_webhook_secret, request).await?;
         Ok(WebhookSecret { tenant: reply.tenant, secret: reply.secret })
     }
 
@@ -116,11 +119,8 @@ impl Client {
     /// When dropped the outcome is unknown: call it again.
     pub async fn redeliver_webhook(&self, job: JobId) -> Result<JobInfo, Error> {
         let request = wire::RedeliverWebhookRequest { job_id: job.to_string() };
-        let send = |line, request| async move {
-            stub(line).redeliver_webhook(request).await.map_err(unsupported)
-        };
         let kind = Kind::Repeatable("redeliver the webhook");
-        JobInfo::new(self.call_over(kind, request, send).await?)
+        JobInfo::new(self.call(kind, &WEBHOOKS, JobsClient::redeliver_webhook, request).await?)
     }
 
     /// Refuses a webhook that an older node would ignore.
@@ -129,15 +129,5 @@ impl Client {
             return Ok(());
         }
         self.require_level("webhooks", WEBHOOKS_LEVEL).await
-    }
-}
-
-fn unsupported(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::failed_precondition(format!(
-            "this node does not support webhooks, which need feature level {WEBHOOKS_LEVEL}; \
-             upgrade every node"
-        )),
-        _ => status,
     }
 }

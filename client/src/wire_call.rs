@@ -6,6 +6,7 @@ use tonic::{Request, Response, Status};
 use crate::budget::Kind;
 use crate::client::Client;
 use crate::error::Error;
+use crate::service::Service;
 
 impl Client {
     /// Sends a read that needs no leader. Only for the command line; not part of the library's API.
@@ -19,6 +20,7 @@ impl Client {
         Q: Clone,
         F: Future<Output = Result<Response<R>, Status>>,
     {
-        self.call_over(Kind::Local, message, send).await
+        let method = async |line: &mut Line, request| send(line.clone(), request).await;
+        self.call(Kind::Local, &Service::new(|line| line), method, message).await
     }
 }

@@ -6,18 +6,22 @@ use std::time::Duration;
 
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::worker_tokens_client::WorkerTokensClient;
+use atelier_proto::line::Line;
 use atelier_proto::worker_token;
-use tonic::{Code, Status};
 
 use crate::api_key::ApiKey;
 use crate::budget::Kind;
 use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
+use crate::service::{Service, TooOld};
 use crate::types::{Author, KeyInfo, KeyRole, Member, NewKey, NodeId};
 
 /// The feature level from which a cluster has worker tokens.
 pub const WORKER_TOKENS_LEVEL: u32 = 20;
+
+const TOKENS: Service<WorkerTokensClient<Line>> = Service::new(WorkerTokensClient::new)
+    .if_missing(TooOld::Level("support worker tokens", WORKER_TOKENS_LEVEL));
 
 /// An ephemeral worker, with what its last heartbeat said.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,11 +141,9 @@ impl Client {
         new: &NewWorkerToken,
         author: &Author,
     ) -> Result<WorkerToken, Error> {
-        let send = |line, request| async move {
-            let mut rpc = WorkerTokensClient::new(line);
-            rpc.get_worker_access(request).await.map_err(explain_unimplemented)
-        };
-        let access = self.call_over(Kind::Read, wire::GetWorkerAccessRequest {}, send).await?;
+        let request = wire::GetWorkerAccessRequest {};
+        let access =
+            self.call(Kind::Read, &TOKENS, WorkerTokensClient::get_worker_access, request).await?;
         let token = token_of(&access, &new.addresses, key)?;
         let (expires_in, pool) = (new.expires_in, new.pool.clone());
         let new = NewKey { expires_in, pool, ..NewKey::new(&new.name, KeyRole::Worker) };
@@ -231,16 +233,6 @@ fn address(text: &str, has_tls: bool) -> Result<String, Error> {
 /// Returns the host of `host:port`, without brackets.
 fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
-}
-
-fn explain_unimplemented(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::failed_precondition(format!(
-            "this node does not support worker tokens, which need feature level \
-             {WORKER_TOKENS_LEVEL}; upgrade every node"
-        )),
-        _ => status,
-    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,8 @@ mod png;
 mod request;
 
 use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::pools_client::PoolsClient;
+use atelier_proto::line::Line;
 use bytes::Bytes;
 use futures_util::stream;
 use tonic::Request;
@@ -17,7 +19,7 @@ use crate::client::Client;
 use crate::convert;
 use crate::error::{Error, GenerateError};
 use crate::job_info::JobInfo;
-use crate::pools::PoolsRpc;
+use crate::pools::POOLS;
 use crate::types::{Accepted, Event, Stage};
 
 pub use outputs::{WorkflowFile, WorkflowInfo, WorkflowOutputs, WorkflowText};
@@ -125,10 +127,10 @@ impl Client {
             let data = rest.split_to(rest.len().min(CHUNK_BYTES));
             chunks.push(wire::InputChunk { data, ..Default::default() });
         }
-        let send = |mut rpc: PoolsRpc, request: Request<Vec<wire::InputChunk>>| async move {
+        let send = async |rpc: &mut PoolsClient<Line>, request: Request<Vec<_>>| {
             rpc.put_input(request.map(stream::iter)).await
         };
-        Ok(self.call_pools(Kind::Repeatable("upload the input"), chunks, send).await?.name)
+        Ok(self.call(Kind::Repeatable("upload the input"), &POOLS, send, chunks).await?.name)
     }
 
     async fn send_workflow(
@@ -138,12 +140,11 @@ impl Client {
     ) -> Result<Accepted, Error> {
         let message = request.to_wire(input_names, self.keeps);
         let traceparent = request.job.traceparent.as_str();
-        let send = |mut rpc: PoolsRpc, request| {
-            let request = convert::with_traceparent(request, traceparent);
-            async move { rpc.submit_workflow(request).await }
+        let send = async |rpc: &mut PoolsClient<Line>, request| {
+            rpc.submit_workflow(convert::with_traceparent(request, traceparent)).await
         };
         let kind = Kind::Submit(request.get_job_id());
-        convert::accepted(&self.call_pools(kind, message, send).await?)
+        convert::accepted(&self.call(kind, &POOLS, send, message).await?)
     }
 
     /// Returns whether the cluster confirms that it has no such ComfyUI pool, or none at all.

@@ -3,25 +3,25 @@
 //! Every attempt starts with `BeginUpload`, whose response lists the pieces that the node lacks.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::time::Duration;
 
 use atelier_proto::client::v1 as wire;
+use atelier_proto::client::v1::models_client::ModelsClient;
 use atelier_proto::pieces;
 use futures_util::future::join_all;
-use futures_util::{StreamExt, TryFutureExt, stream};
+use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
-use tonic::{Code, Request, Response, Status};
+use tonic::Code;
 
 use super::local_file::HashedFile;
 use super::{PIECES_IN_FLIGHT, UploadError, UploadProgress, UploadStage};
-use crate::Line;
 use crate::balancer::Wish;
 use crate::budget::{Budget, Class, Failure, Kind};
 use crate::client::Client;
 use crate::error::Error;
-use crate::models::{self, explain_unimplemented};
+use crate::models::MODELS;
 use crate::pool::{Endpoint, REGION_LABEL};
+use crate::service::{Method, Service};
 
 /// The limit of one request, which may wait while the node hashes gigabytes that it already has.
 /// Keep-alive pings detect a dead node much sooner.
@@ -64,24 +64,26 @@ impl<'a, P: FnMut(UploadProgress)> Upload<'a, P> {
     }
 
     /// Uploads the files, then sends the request that registers them to the same node.
-    pub(super) async fn run<Q, R, F>(
+    pub(super) async fn run<S, Q: Clone, R>(
         mut self,
         change: &'static str,
+        service: &Service<S>,
+        method: impl Method<S, Q, R>,
         message: Q,
-        send: impl Fn(Line, Request<Q>) -> F,
-    ) -> Result<R, UploadError>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
+    ) -> Result<R, UploadError> {
         let client = self.client;
         let mut endpoint = choose(client, None).await.unwrap_or_else(|| client.choose(Wish::Any));
         loop {
             let failure = match self.send_files(&endpoint).await {
-                Ok(()) => match request(client, &endpoint, message.clone(), &send).await {
-                    Ok(reply) => return Ok(reply),
-                    Err(failure) => failure,
-                },
+                Ok(()) => {
+                    let message = message.clone();
+                    let register =
+                        client.attempt(&endpoint, REQUEST_TIMEOUT, service, method, message);
+                    match register.await {
+                        Ok(reply) => return Ok(reply),
+                        Err(failure) => failure,
+                    }
+                }
                 Err(Interruption::Request(failure)) => failure,
                 Err(Interruption::Fatal(error)) => return Err(error),
             };
@@ -139,14 +141,12 @@ impl<'a, P: FnMut(UploadProgress)> Upload<'a, P> {
             outline: file.outline.clone(),
         });
         let message = wire::BeginUploadRequest { files: files.collect() };
-        let send = |line, request| async move { models::rpc(line).begin_upload(request).await };
-        let reply =
-            request(self.client, endpoint, message, send).await.map_err(|failure| match failure
-                .code
-            {
-                Code::ResourceExhausted => disk_error(failure),
-                _ => before_registering(failure),
-            })?;
+        let method = ModelsClient::begin_upload;
+        let sent = self.client.attempt(endpoint, REQUEST_TIMEOUT, &MODELS, method, message).await;
+        let reply = sent.map_err(|failure| match failure.code {
+            Code::ResourceExhausted => disk_error(failure),
+            _ => before_registering(failure),
+        })?;
         let (expected, got) = (self.distinct.len(), reply.files.len());
         if got != expected {
             let what = format!("expected the missing pieces of {expected} files, got {got}");
@@ -187,8 +187,9 @@ impl Piece {
         let data = self.file.file.clone().read(self.index).await?.into();
         let message =
             wire::PutPieceRequest { digest: self.file.digest.clone(), piece: self.index, data };
-        let send = |line, request| async move { models::rpc(line).put_piece(request).await };
-        let Err(failure) = request(client, endpoint, message, send).await else {
+        let put =
+            client.attempt(endpoint, REQUEST_TIMEOUT, &MODELS, ModelsClient::put_piece, message);
+        let Err(failure) = put.await else {
             return Ok(self.bytes());
         };
         Err(match failure.class {
@@ -198,19 +199,6 @@ impl Piece {
             _ => before_registering(failure),
         })
     }
-}
-
-async fn request<Q, R, F>(
-    client: &Client,
-    endpoint: &Endpoint,
-    message: Q,
-    send: impl Fn(Line, Request<Q>) -> F,
-) -> Result<R, Failure>
-where
-    F: Future<Output = Result<Response<R>, Status>>,
-{
-    let send = move |line, request| send(line, request).map_err(explain_unimplemented);
-    client.attempt_over(endpoint, REQUEST_TIMEOUT, message, send).await
 }
 
 fn disk_error(failure: Failure) -> Interruption {

@@ -14,6 +14,7 @@ mod hand_over;
 mod jobs;
 mod library;
 mod minority;
+mod older_nodes;
 mod operate;
 mod operations;
 mod pools;
