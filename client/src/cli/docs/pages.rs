@@ -7,13 +7,13 @@ pub(super) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
-/// The path from the root and the text of `README.md` and of every page in `docs/`.
+/// The path from the root and the text of `README.md`, of the code map and of every page in `docs/`.
 pub(super) fn pages() -> Vec<(PathBuf, String)> {
     let entries = std::fs::read_dir(root().join("docs")).unwrap();
     let mut paths: Vec<_> =
         entries.map(|entry| Path::new("docs").join(entry.unwrap().file_name())).collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
-    paths.push("README.md".into());
+    paths.extend(["README.md".into(), "node/README.md".into()]);
     paths.sort();
     let read = |path: PathBuf| {
         let text = std::fs::read_to_string(root().join(&path)).unwrap();
