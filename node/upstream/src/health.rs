@@ -116,10 +116,14 @@ pub(crate) async fn authorization(key_file: &Path) -> Result<HeaderMap, String> 
     if key_file.as_os_str().is_empty() {
         return Ok(HeaderMap::new());
     }
-    let text = tokio::fs::read_to_string(key_file).await;
-    let text = text.map_err(|error| format!("cannot read engine.upstream_key_file: {error}"))?;
-    let key = text.trim_start_matches('\u{feff}').trim();
-    let value = HeaderValue::try_from(format!("Bearer {key}")).ok().filter(|_| !key.is_empty());
+
+    let bytes = tokio::fs::read(key_file).await;
+    let bytes = bytes.map_err(|error| format!("cannot read engine.upstream_key_file: {error}"))?;
+    let text = atelier_files::text::decode(&bytes);
+
+    let key = text.trim();
+    let is_valid = !key.is_empty() && !key.contains(char::REPLACEMENT_CHARACTER);
+    let value = HeaderValue::try_from(format!("Bearer {key}")).ok().filter(|_| is_valid);
     let mut value = value.ok_or("engine.upstream_key_file must hold one line with the key")?;
     value.set_sensitive(true);
     Ok(HeaderMap::from_iter([(AUTHORIZATION, value)]))

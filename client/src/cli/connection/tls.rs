@@ -107,7 +107,7 @@ impl TlsFiles {
 fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     let unread =
         |error| Failure::new(Exit::Usage, format!("cannot read {}: {error}", path.display()));
-    std::fs::read(path).map_err(unread)
+    atelier_files::text::read(path).map(String::into_bytes).map_err(unread)
 }
 
 fn missing(flag: &str, what: &str) -> Failure {
@@ -118,6 +118,13 @@ fn missing(flag: &str, what: &str) -> Failure {
 #[allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_saved_as_utf16_is_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, b"\xff\xfeP\0E\0M\0").unwrap();
+        assert_eq!(read(file.path()).unwrap(), b"PEM");
+    }
 
     #[test]
     fn what_is_half_set_is_refused_with_what_is_missing() {

@@ -29,7 +29,7 @@ impl Bundle {
 
     /// Parses a bundle. The parsers' own errors are dropped, because they quote the secrets.
     pub(super) fn decode(text: &str) -> Result<Bundle, &'static str> {
-        let bundle: Bundle = toml::from_str(&text.replace("\r\n", "\n"))
+        let bundle: Bundle = toml::from_str(text)
             .map_err(|_| "expected TOML with exactly the keys config, certificate, key and ca")?;
         let config: toml::Table = bundle.config.parse().map_err(|_| "config is not valid TOML")?;
         // Only this directory is checked for another node's data.

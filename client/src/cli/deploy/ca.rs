@@ -62,8 +62,9 @@ impl Ca {
             Failure::new(Exit::Usage, what)
                 .hint("set --directory to where `atelier cluster init --secure` wrote its files")
         };
-        let read =
-            |name| std::fs::read_to_string(directory.join(name)).map_err(|it| unusable(name, &it));
+        let read = |name| {
+            atelier_files::text::read(&directory.join(name)).map_err(|it| unusable(name, &it))
+        };
         let key = KeyPair::from_pem(&read(CA_KEY)?).map_err(|error| unusable(CA_KEY, &error))?;
         Ok(Ca { issuer: Issuer::new(ca_params(), key), certificate: read(CA_CERTIFICATE)? })
     }

@@ -94,11 +94,20 @@ impl Input {
     }
 
     fn read(input: impl Read) -> Result<Input, String> {
-        let text = io::read_to_string(input.take(INPUT_BYTES_MAX as u64 + 1))
+        let mut bytes = Vec::new();
+        input
+            .take(INPUT_BYTES_MAX as u64 + 1)
+            .read_to_end(&mut bytes)
             .map_err(|error| error.to_string())?;
-        if !(1..=INPUT_BYTES_MAX).contains(&text.len()) {
+        if !(1..=INPUT_BYTES_MAX).contains(&bytes.len()) {
             return Err(format!("it is empty, or longer than {INPUT_BYTES_MAX} bytes"));
         }
+
+        let text = atelier_files::text::decode(&bytes);
+        if text.contains(char::REPLACEMENT_CHARACTER) {
+            return Err("it is not UTF-8 or UTF-16".to_owned());
+        }
+
         match text.parse() {
             Ok(token) => Ok(Input::Worker(token)),
             Err(TokenError::Prefix) => Ok(Input::Node(Bundle::decode(&text)?)),
@@ -249,6 +258,10 @@ mod tests {
         let clean = bundle();
         let saved = format!("\u{feff}{}", clean.replace('\n', "\r\n"));
         assert_eq!(service(&saved, None).files, service(&clean, None).files);
+
+        let utf16: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert!(matches!(Input::read(&utf16[..]), Ok(Input::Node(read)) if read.encode() == clean));
+        assert!(Input::read(clean.as_bytes().chain(&b"# \xe9"[..])).is_err());
     }
 
     #[test]

@@ -87,8 +87,8 @@ impl Entrance {
 
 fn connector(ca: &Path) -> anyhow::Result<TlsConnector> {
     let mut roots = RootCertStore::empty();
-    let pem = std::fs::read(ca)?;
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten());
+    let pem = atelier_files::text::read(ca)?;
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
     anyhow::ensure!(!roots.is_empty(), "it contains no certificate");
     let config = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()?

@@ -4,8 +4,6 @@ use super::TlsFiles;
 use super::pinned::Offer;
 use super::token::{Resolver, TokenIdentities, Verifier};
 use std::fmt::Display;
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_rustls::rustls::client::ClientConfig;
@@ -212,9 +210,8 @@ impl Shown {
 impl Source {
     fn read(setting: &'static str, path: &Path) -> Result<Source, TlsError> {
         let mut source = Source { setting, path: path.to_owned(), text: Vec::new() };
-        let read = File::open(path)
-            .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut source.text));
-        read.map(drop).map_err(|error| source.fault(error))?;
+        let text = atelier_files::text::read_at_most(path, FILE_BYTES_MAX);
+        source.text = text.map_err(|error| source.fault(error))?.into_bytes();
         Ok(source)
     }
 

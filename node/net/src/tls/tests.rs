@@ -74,6 +74,20 @@ pub(crate) async fn ask(dial: &dyn Dial, address: &str) -> Result<(), String> {
 }
 
 #[tokio::test]
+async fn files_saved_as_utf16_are_read() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let files = write(directory.path(), &authority());
+    for path in [&files.certificate, &files.key, &files.ca] {
+        let text = format!("\u{feff}{}", std::fs::read_to_string(path).expect("read"));
+        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(path, utf16).expect("written");
+    }
+
+    let address = served(open(&files)).await;
+    assert_eq!(ask(&TlsDial(open(&files)), &address).await, Ok(()));
+}
+
+#[tokio::test]
 async fn peers_of_one_authority_speak_and_no_others() {
     let (ours, others) = (authority(), authority());
     let ((_one, one), (_two, two), (_stranger, stranger)) =

@@ -77,3 +77,14 @@ async fn requests_are_abandoned_only_when_two_checks_in_a_row_get_no_response() 
         assert_eq!(ended.is_ok(), is_abandoned, "{hung_checks} checks, then {later}");
     }
 }
+
+#[tokio::test]
+async fn a_key_file_may_be_in_utf16_but_not_in_a_code_page() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let read = async |bytes: &[u8]| {
+        std::fs::write(&file, bytes).expect("it is writable");
+        crate::health::authorization(file.path()).await
+    };
+    assert_eq!(read(b"\xff\xfek\0\r\0\n\0").await.expect("a key")["authorization"], "Bearer k");
+    assert!(read(b"k\xe9").await.is_err());
+}
