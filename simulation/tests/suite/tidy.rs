@@ -123,7 +123,7 @@ fn only_fuzz_targets_include_modules_by_path() {
 }
 
 /// The library crates of a node, by directory below `node/`.
-const NODE_CRATES: [&str; 24] = [
+const NODE_CRATES: [&str; 25] = [
     "api",
     "artifacts",
     "auth",
@@ -132,6 +132,7 @@ const NODE_CRATES: [&str; 24] = [
     "cluster",
     "codec",
     "engine",
+    "files",
     "fleet",
     "http",
     "http-compat",
@@ -185,6 +186,54 @@ fn transports_never_read_the_replicated_state() {
             assert!(!text.contains(read), "{name} has {read}; add a named query to the gateway");
         }
     }
+}
+
+/// Whether a source borrows from a view receiver. It knows one by the name `view`, by its declared
+/// type, or by the `let` that copies it.
+fn borrows_a_view(text: &str) -> bool {
+    let mut names = vec!["view", "view()"];
+    for line in text.lines() {
+        let declared =
+            line.split_once("watch::Receiver<View>").and_then(|(head, _)| head.rsplit_once(": "));
+        let is_copy = line.ends_with(".view();") || line.ends_with("view.clone();");
+        let bound = if is_copy { line.split_once(" = ") } else { declared };
+        names.extend(bound.and_then(|(head, _)| head.rsplit([' ', '(']).next()));
+    }
+
+    // Joins the lines of a method chain.
+    let code = Vec::from_iter(text.split_whitespace())
+        .join(" ")
+        .replace(" .", ".")
+        .replace(".clone()", "");
+    let mut borrows = code.match_indices(".borrow").chain(code.match_indices(".wait_for("));
+    borrows.any(|(at, _)| {
+        let mut heads = names.iter().filter_map(|name| code[..at].strip_suffix(name));
+        heads.any(|head| !head.ends_with(char::is_alphanumeric))
+    })
+}
+
+#[test]
+fn borrows_of_a_view_are_found() {
+    for text in [
+        "self.parts.view\n    .borrow().state",
+        "log.view().clone().wait_for(is_ready)",
+        "let mut changes = log.view();\nchanges.borrow_and_update()",
+        "fn f(id: u64, applied: &mut watch::Receiver<View>) {\napplied.borrow()",
+    ] {
+        assert!(borrows_a_view(text), "{text}");
+    }
+    assert!(!borrows_a_view("view.get(); status.borrow(); preview.borrow()"));
+}
+
+/// A nested borrow deadlocks with the applier, and `ViewHandle` cannot make one.
+#[test]
+fn only_the_view_handle_borrows_a_view() {
+    let mut files = NODE_CRATES.map(product_of).concat();
+    files.extend(sources().into_iter().filter(|(name, _)| name.starts_with("node/src/")));
+    files.retain(|(_, text)| borrows_a_view(text));
+
+    let names: Vec<_> = files.iter().map(|(name, _)| name).collect();
+    assert_eq!(names, ["node/ports/src/view.rs"], "read the view through a ViewHandle");
 }
 
 #[test]
