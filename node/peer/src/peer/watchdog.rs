@@ -57,7 +57,7 @@ impl Watchdog {
     async fn run(self) {
         let mut seen = 0;
         let mut missed = 0;
-        while missed < self.idle_checks + CHECKS_UNTIL_FAILED {
+        loop {
             self.clock.sleep(CHECK_INTERVAL).await;
 
             // After a storage error the loop has ended, and the last status stays as it was.
@@ -83,8 +83,10 @@ impl Watchdog {
             if is_stalled && leads {
                 transfer_leadership(&self.raft, &*self.clock, []).await;
             }
+            if missed == self.idle_checks + CHECKS_UNTIL_FAILED {
+                let cause = format!("made no progress for {missed} s");
+                self.raft.failures().report(LEADER_TASK, cause);
+            }
         }
-
-        self.raft.failures().report(LEADER_TASK, format!("made no progress for {missed} s"));
     }
 }

@@ -270,8 +270,8 @@ async fn an_idle_leader_is_not_stalled() {
 
 #[tokio::test]
 async fn a_leader_without_a_quorum_is_not_stalled() {
-    let mut rig = Rig::start(2).await;
-    rig.others.remove(0).peer.abandon().await;
+    let mut rig = Rig::start(3).await;
+    futures_util::future::join_all(rig.others.drain(..).map(|it| it.peer.abandon())).await;
 
     rig.assert_survives().await;
 }
