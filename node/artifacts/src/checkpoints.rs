@@ -256,12 +256,10 @@ impl Checkpoints {
         let peers = self.candidates();
         let is_ephemeral = self.view.state().is_ephemeral(worker);
         let found = match peers.iter().find(|peer| peer.node == worker) {
-            Some(Candidate { node, address, .. }) => self
-                .parts
-                .clock
-                .timeout(self.settings.ask, self.ask(*node, address, job))
-                .await
-                .flatten(),
+            Some(Candidate { node, address, .. }) => {
+                let request = self.ask(*node, address, job);
+                self.parts.clock.timeout(self.settings.ask, request).await.flatten()
+            }
             // Any node that it has been attached to may hold its checkpoint.
             None if is_ephemeral => self.newest_where(job, |_| true).await,
             None => self.here(job),
