@@ -11,11 +11,14 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::time::Duration;
 
 /// Names the file that tells that the test ran.
 const INSIDE: &str = "TEST_OWN_MOUNTS";
 /// What the tests below need, beside root and loop devices.
 const TOOLS: [&str; 5] = ["mkfs.ext4", "mount", "umount", "unshare", "python3"];
+/// Attempts to unmount a disk, which a killed process may hold for a moment.
+const UNMOUNTS_MAX: u32 = 50;
 
 /// `_IOR('X', 125, __u32)`, and the flag that leaves the journal as it is.
 const SWITCH: &str = "
@@ -56,6 +59,15 @@ fn unfit() -> Option<String> {
     if !rustix::process::geteuid().is_root() {
         return Some("only root may mount; run it as root".to_owned());
     }
+    missing()
+}
+
+/// Whether root can make disks on this machine.
+pub fn are_possible() -> bool {
+    missing().is_none()
+}
+
+fn missing() -> Option<String> {
     if !Path::new("/dev/loop-control").exists() {
         return Some("this machine has no loop devices".to_owned());
     }
@@ -65,14 +77,14 @@ fn unfit() -> Option<String> {
     Some(format!("`{missing}` is not installed"))
 }
 
-/// An ext4 file system in a file.
+/// An ext4 file system in a file. Dropping it detaches it.
 pub struct Disk {
     image: PathBuf,
     pub place: PathBuf,
 }
 
 impl Disk {
-    /// Makes a disk and mounts it at a place. Call it in [`with_own_mounts`].
+    /// Makes a disk and mounts it at a place. The caller has its own mount namespace.
     pub fn mounted(image: PathBuf, place: PathBuf, bytes: u64) -> Disk {
         File::create(&image).and_then(|file| file.set_len(bytes)).expect("an image");
         let quiet = ["-q", "-F", "-m", "0"].map(AsRef::as_ref);
@@ -89,7 +101,33 @@ impl Disk {
     }
 
     pub fn unmount(&self) {
-        run("umount", &[self.place.as_os_str()]);
+        for _ in 0..UNMOUNTS_MAX {
+            let unmounted = Command::new("umount").arg(&self.place).output().expect("run umount");
+            if unmounted.status.success() {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        panic!("{} stays in use", self.place.display());
+    }
+
+    /// Takes the disk out of its directory even while it is in use. Its file keeps the contents.
+    pub fn detach(&self) {
+        let _ = Command::new("umount").arg("--lazy").arg(&self.place).output();
+    }
+
+    /// Cuts the power of disks together. A [`PowerSwitch`] does so at an exact time.
+    pub fn cut<'a>(disks: impl IntoIterator<Item = &'a Disk>) {
+        let disks = Vec::from_iter(disks);
+        if !disks.is_empty() {
+            PowerSwitch::armed(disks).cut();
+        }
+    }
+
+    /// Mounts the disk again after a failure. No process may be using it.
+    pub fn power_up(&self) {
+        self.unmount();
+        self.mount();
     }
 
     /// Makes the file system find an error in itself, upon which it turns read-only under whoever writes.
@@ -105,14 +143,30 @@ impl Disk {
 
     /// Fills the disk to the last byte with a file, which is returned.
     pub fn fill(&self) -> PathBuf {
-        let path = self.place.join("ballast");
-        let mut file = File::create(&path).expect("a file");
+        let path = self.ballast();
+        // A disk that has failed takes no more writes anyway.
+        let Ok(mut file) = File::create(&path) else { return path };
         for size in [1 << 20, 4096, 1] {
             while file.write_all(&vec![7; size]).is_ok() {}
         }
         // What was delayed until now fails here.
         let _ = file.sync_all();
         path
+    }
+
+    /// Frees what [`Disk::fill`] has taken, if anything.
+    pub fn clear(&self) {
+        let _ = fs::remove_file(self.ballast());
+    }
+
+    fn ballast(&self) -> PathBuf {
+        self.place.join("ballast")
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        self.detach();
     }
 }
 

@@ -1,8 +1,8 @@
 //! What tests and benchmarks of real processes share: the built programs, free ports, an S3 server,
 //! the production layout, and what happens when a prerequisite is missing.
 //!
-//! The hidden modules `comfyui`, `disk` and `support` serve this workspace alone, and change with
-//! its tests.
+//! The hidden modules `comfyui`, `disk`, `network` and `support` serve this workspace alone, and
+//! change with its tests.
 
 #![forbid(unsafe_code)]
 
@@ -11,8 +11,11 @@ pub mod comfyui;
 mod controlnet;
 #[doc(hidden)]
 pub mod disk;
+mod launcher;
 mod lora;
 mod minio;
+#[doc(hidden)]
+pub mod network;
 mod process;
 mod production;
 #[cfg(feature = "support")]

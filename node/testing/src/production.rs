@@ -5,16 +5,14 @@ mod workers;
 
 pub use workers::Worker;
 
-use crate::process::Process;
+use crate::launcher::Launcher;
 use crate::{Minio, free_ports, lora, program, skip};
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use tempfile::TempDir;
 
 /// A wait that takes longer has hung. A full-size model raises it.
 static WAIT_MAX_S: AtomicU64 = AtomicU64::new(240);
@@ -88,7 +86,7 @@ impl Ran {
 /// Programs run in its directory, which has `peer-N.toml`, `atelier-data-N` and `backup.key`.
 /// Dropping it kills the processes and deletes the files. Its methods panic when they fail.
 pub struct Production {
-    nodes: BTreeMap<u64, Process>,
+    launcher: Launcher,
     /// The IP address of all nodes.
     host: String,
     /// The HTTP port of each node. Its gRPC port is the next.
@@ -103,7 +101,6 @@ pub struct Production {
     pub app_key: String,
     /// The object storage.
     pub minio: Minio,
-    directory: TempDir,
 }
 
 impl Production {
@@ -136,26 +133,25 @@ impl Production {
     }
 
     fn found(host: &str, model: Option<Model>, programs: Option<PathBuf>) -> Option<Production> {
-        let (minio, directory) = (Minio::start()?, tempfile::tempdir().expect("a directory"));
-        let identity = directory.path().join("backup.key");
+        let minio = Minio::start()?;
+        let launcher = Launcher::new(usize::MAX);
+
+        let identity = launcher.directory().join("backup.key");
         if Command::new("age-keygen").arg("-o").arg(&identity).output().is_err() {
             skip("age is missing", "run .ci/setup");
             return None;
         }
         let recipient = Ran::of(Command::new("age-keygen").arg("-y").arg(&identity)).ok();
-        let (nodes, ports, (admin_key, app_key)) =
-            (BTreeMap::new(), port_pairs(), Default::default());
-        let host = host.to_owned();
+
         let mut cluster = Production {
-            nodes,
-            host,
-            ports,
+            launcher,
+            host: host.to_owned(),
+            ports: port_pairs(),
             model,
             programs,
-            admin_key,
-            app_key,
+            admin_key: String::new(),
+            app_key: String::new(),
             minio,
-            directory,
         };
         cluster.init(recipient.trim());
         cluster.start_all();
@@ -185,7 +181,7 @@ impl Production {
     /// Returns a path in the cluster's directory.
     #[must_use]
     pub fn path(&self, name: &str) -> PathBuf {
-        self.directory.path().join(name)
+        self.launcher.directory().join(name)
     }
 
     /// Reads a file in the cluster's directory.
@@ -236,29 +232,27 @@ impl Production {
 
     /// Starts a node from its configuration, which names no model.
     pub fn start_node(&mut self, node: u64, arguments: &[&str]) {
-        let (log, mut start) = (self.path(&format!("{node}.log")), self.command("atelierd"));
+        let mut start = self.command("atelierd");
         start.args(["start", "--config", &format!("peer-{node}.toml")]).args(arguments);
-        let process = Process::start(&mut start, &log, &log);
-        assert!(self.nodes.insert(node, process).is_none(), "it runs already");
+        self.launcher.start(node, &mut start, "log");
     }
 
     /// Waits until a node's `/readyz` succeeds.
     pub fn until_ready(&mut self, node: u64) {
         eventually(&format!("node {node} is ready"), || {
-            let ended = self.nodes.get_mut(&node).expect("it was started").ended();
-            assert_eq!(ended, None, "{}", self.read(&format!("{node}.log")));
+            self.launcher.assert_alive(node);
             (self.http(node, "", "/readyz", None).0 == 200).then_some(())
         });
     }
 
     /// Shuts a node down with SIGTERM, and waits until it has exited with code 0.
     pub fn stop(&mut self, node: u64) {
-        Process::stop_all([self.nodes.remove(&node).expect("it runs")]);
+        self.launcher.stop(&[node]);
     }
 
     /// Kills nodes, all before any is waited for. Their engines exit when their pipes close.
     pub fn kill(&mut self, nodes: &[u64]) {
-        Process::kill_all(nodes.iter().filter_map(|node| self.nodes.remove(node)));
+        self.launcher.kill(nodes);
     }
 
     /// Kills all nodes, and deletes their data directories.
@@ -280,7 +274,7 @@ impl Production {
 
     /// Runs `atelier` with a key, against the nodes that run.
     pub fn cli_as(&self, key: &str, arguments: &[&str]) -> Ran {
-        let endpoints: Vec<String> = self.nodes.keys().map(|node| self.grpc(*node)).collect();
+        let endpoints = Vec::from_iter(self.launcher.running().iter().map(|node| self.grpc(*node)));
         let mut cli = self.command("atelier");
         cli.envs((!endpoints.is_empty()).then(|| ("ATELIER_ENDPOINTS", endpoints.join(","))));
         Ran::of(cli.env("ATELIER_CA", "ca.pem").env("ATELIER_API_KEY", key).args(arguments))
@@ -339,20 +333,10 @@ impl Production {
     /// Returns a command that sees nothing of this machine's configuration.
     fn command(&self, name: &str) -> Command {
         let path = self.programs.as_ref().map_or_else(|| program(name), |it| it.join(name));
-        let (mut command, directory) = (Command::new(path), self.directory.path());
+        let (mut command, directory) = (Command::new(path), self.launcher.directory());
         command.current_dir(directory).env_clear().env("HOME", directory).env("TMPDIR", directory);
         command.env("HF_HUB_OFFLINE", "1");
         command
-    }
-}
-
-impl Drop for Production {
-    fn drop(&mut self) {
-        self.kill(&Self::NODES);
-        for node in Self::NODES.into_iter().filter(|_| std::thread::panicking()) {
-            let log = fs::read_to_string(self.path(&format!("{node}.log"))).unwrap_or_default();
-            eprintln!("the log of node {node}:\n{log}");
-        }
     }
 }
 

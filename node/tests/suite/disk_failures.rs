@@ -70,8 +70,7 @@ async fn stand_aside(failure: Failure) {
         cluster.unready(victim, says).await;
     }
     cluster.kill(victim);
-    disk.unmount();
-    disk.mount();
+    disk.power_up();
     cluster.start_all();
     cluster.agree().await;
     let client = cluster.client_of(victim);

@@ -102,8 +102,7 @@ fn cut_at_start(cluster: &mut Cluster, disks: &[Disk]) {
 
 fn power_up(disks: &[Disk]) {
     for disk in disks {
-        disk.unmount();
-        disk.mount();
+        disk.power_up();
     }
 }
 

@@ -1,19 +1,22 @@
 //! One machine: its directory, its clock, and the process of `atelierd` that runs on it.
 
-use super::disk::{self, Disk};
-use super::network::{GRPC, HTTP, Network, host};
+use super::network::{GRPC, HTTP, Network};
 use crate::cluster::Shape;
 use crate::cluster::chronicle::{Chronicle, Event};
 use crate::cluster::clients::Reach;
 use crate::cluster::diary::Serving;
 use crate::operations::Server;
 use crate::world::Failure;
+use atelier_testing::disk::{self, Disk};
+use atelier_testing::network::Network as Namespaces;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+/// Enough for what a run writes.
+const DISK_BYTES: u64 = 96 << 20;
 /// The model that peers draw with.
 const MODEL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/diffusion/toy/model");
 
@@ -54,7 +57,7 @@ impl Host {
         chronicle: &Chronicle,
     ) -> Host {
         let file = |kind: &str| directory.join(format!("{id}.{kind}"));
-        let disk = || Disk::mounted(file("disk"), file("data"));
+        let disk = || Disk::mounted(file("disk"), file("data"), DISK_BYTES);
         let host = Host {
             id,
             daemon: daemon.to_owned(),
@@ -72,7 +75,7 @@ impl Host {
     fn config(&self, shape: &Shape) -> String {
         let peer = |id| format!("{{ id = {id}, address = \"{}\" }}", self.network.address(id));
         let peers: Vec<String> = (1..=shape.peers).map(peer).collect();
-        let (id, host, peers) = (self.id, host(self.id), peers.join(", "));
+        let (id, host, peers) = (self.id, Namespaces::host(self.id), peers.join(", "));
         let Shape { lease_ms, snapshot_entries, checkpoint_steps, .. } = shape;
         let (data, kept) = (self.file("data"), snapshot_entries / 2);
         format!(
@@ -101,7 +104,7 @@ impl Host {
         }
         let log = File::options().append(true).create(true).open(self.file("log"));
         let log = log.expect("a log file");
-        let mut command = self.network.command(self.id, &self.daemon);
+        let mut command = self.network.namespaces.command_with_same_mounts(self.id, &self.daemon);
         command.args(["start", "--config"]).arg(self.file("toml")).stdin(Stdio::null());
         command.stdout(log.try_clone().expect("a second handle")).stderr(log);
         if let Some(library) = faketime() {
@@ -139,7 +142,7 @@ impl Host {
         self.machine().ailing += 1;
         let Some(disk) = &self.disk else { return };
         match how {
-            Failure::Full => disk.fill(),
+            Failure::Full => drop(disk.fill()),
             Failure::Writes | Failure::Reads => Disk::cut([disk]),
         }
     }
@@ -188,7 +191,7 @@ impl Host {
     /// Ends the process and takes its disk out of the directory.
     pub(super) fn put_away(&self) {
         self.kill();
-        self.disk.iter().for_each(Disk::take_away);
+        self.disk.iter().for_each(Disk::detach);
     }
 
     /// Where the peer keeps what it knows.

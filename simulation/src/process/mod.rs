@@ -14,7 +14,6 @@
 //! disks, for which the kernel has no means here, old ones, faults of engines, and the operator's acts for which a machine
 //! is started.
 
-mod disk;
 mod host;
 mod log;
 mod network;
@@ -26,6 +25,7 @@ pub use network::enter;
 use crate::cluster::{Fault, FaultKind, Plan, Run};
 use crate::panics;
 use crate::world::Damage;
+use atelier_testing::disk;
 use std::path::PathBuf;
 
 /// The plan of a seed: what the cluster rig draws, as far as real machines can be made to do it.

@@ -413,15 +413,15 @@ async fn befall(
         FaultKind::SlowLinks { by_ms } => {
             let slowness = slowness.expect("there are proxies where wires get slow");
             slowness.store(by_ms, Ordering::Relaxed);
-            network.limit(Some(SLOW_KILOBITS));
+            network.namespaces.limit(Some(SLOW_KILOBITS));
             sleep_until(until).await;
-            network.limit(None);
+            network.namespaces.limit(None);
             slowness.store(0, Ordering::Relaxed);
         }
         FaultKind::Resets { percent } => {
-            network.lose(percent);
+            network.namespaces.lose(percent);
             sleep_until(until).await;
-            network.lose(0);
+            network.namespaces.lose(0);
         }
         kind => {
             let links = links(kind, hosts.len() as u64);

@@ -4,8 +4,9 @@
 //! In a peer's namespace its calls to another are led here (by nft). The proxy goes on under an address that stands for
 //! the caller, so that a link can still be cut by who is at its ends.
 
-use super::network::{GRPC, host};
+use super::network::GRPC;
 use crate::world::Rng;
+use atelier_testing::network::{HUB, Network as Namespaces};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,8 +16,6 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-/// The address of the bridge, where the proxies are.
-pub(super) const HUB: &str = "10.77.0.254";
 /// Parts under way on a connection in one direction; whoever sends more waits, as where a window is full.
 const PARTS_MAX: usize = 64;
 const PART_BYTES: usize = 16 * 1024;
@@ -31,7 +30,7 @@ pub(super) fn port(from: u64, to: u64) -> u16 {
 
 /// The address under which a proxy goes on for a peer.
 pub(super) fn stand_in(peer: u64) -> String {
-    host(100 + peer)
+    Namespaces::host(100 + peer)
 }
 
 /// Carries the calls of every peer to every other, as long as the runtime lives.
@@ -58,7 +57,7 @@ async fn dial(from: u64, to: u64) -> std::io::Result<TcpStream> {
     let address = |text: String| text.parse::<IpAddr>().expect("an address");
     let socket = TcpSocket::new_v4()?;
     socket.bind(SocketAddr::new(address(stand_in(from)), 0))?;
-    socket.connect(SocketAddr::new(address(host(to)), GRPC)).await
+    socket.connect(SocketAddr::new(address(Namespaces::host(to)), GRPC)).await
 }
 
 async fn carry(caller: TcpStream, called: TcpStream, seed: u64, slowness: Slowness) {

@@ -63,8 +63,8 @@ const EDGES: &[(&str, &str, &str)] = &[
     (
         "simulation",
         "adapters backup client clock cluster engine fleet net peer ports proto raft state storage \
-         workflow",
-        "testing",
+         testing workflow",
+        "",
     ),
     ("clock", "", ""),
     ("card", "", ""),

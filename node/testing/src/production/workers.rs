@@ -38,7 +38,7 @@ impl Production {
 
     /// Sends a signal to a running node.
     pub fn signal(&self, node: u64, signal: Signal) {
-        self.nodes[&node].signal(signal);
+        self.launcher.process(node).signal(signal);
     }
 
     /// Returns the cluster token.
@@ -52,7 +52,7 @@ impl Production {
     /// Returns the process id of a running node.
     #[must_use]
     pub fn pid(&self, node: u64) -> u32 {
-        self.nodes[&node].pid()
+        self.launcher.process(node).pid()
     }
 
     /// Returns the JSON of a route, read with the admin key; null if the request fails.

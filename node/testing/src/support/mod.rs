@@ -9,11 +9,10 @@ pub mod backups;
 pub mod entrance;
 pub mod keys;
 pub mod models;
-pub mod network;
 pub mod served;
 pub mod writers;
 
-pub use crate::{disk, free_ports};
+pub use crate::{disk, free_ports, network};
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,11 +21,10 @@ use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::process::Process;
+use crate::launcher::Launcher;
 use atelier_client::{Client, Event, JobId, JobInfo, JobRequest, Options, Phase};
 use network::Network;
 use rustix::process::{Pid, Signal, kill_process};
-use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -34,6 +32,8 @@ use tokio::net::TcpStream;
 pub const PATIENCE: Duration = Duration::from_secs(120);
 /// The lease time of test clusters: short, so that tests are.
 pub const LEASE_MS: u64 = 2_000;
+/// The lines of each log that a failing test prints. Some tests log every step.
+const PRINTED_LINES_MAX: usize = 60;
 
 /// What is the same in all peers of a test cluster.
 #[derive(Clone, Debug)]
@@ -95,9 +95,10 @@ pub fn command_line() -> PathBuf {
 
 /// A cluster; its processes end with it.
 pub struct Cluster {
+    // First, so that the nodes end before their network.
+    launcher: Launcher,
     pub setup: Setup,
     pub peers: BTreeMap<u64, Peer>,
-    directory: TempDir,
 }
 
 /// One peer, running or not.
@@ -107,10 +108,7 @@ pub struct Peer {
     pub http: u16,
     pub grpc: u16,
     config: PathBuf,
-    log: PathBuf,
     program: PathBuf,
-    network: Option<Arc<Network>>,
-    child: Option<Process>,
 }
 
 impl Cluster {
@@ -123,22 +121,22 @@ impl Cluster {
 
     /// Writes the nodes' configurations, and starts nothing.
     pub fn prepare(setup: Setup) -> Self {
-        let directory = tempfile::tempdir().expect("a temporary directory");
+        let launcher = Launcher::new(PRINTED_LINES_MAX);
         let mut peers = BTreeMap::new();
         let ports = free_ports(2 * setup.peers as usize);
         for (id, ports) in (1..=setup.peers).zip(ports.chunks(2)) {
-            let (config, log) = (
-                directory.path().join(format!("{id}.toml")),
-                directory.path().join(format!("{id}.log")),
-            );
-            let (network, program) = (setup.network.clone(), setup.program.clone());
-            let host = network.as_ref().map_or("127.0.0.1".to_owned(), |_| Network::host(id));
-            let (http, grpc) = (ports[0], ports[1]);
-            let child = None;
-            let peer = Peer { id, host, http, grpc, config, log, program, network, child };
+            let peer = Peer {
+                id,
+                host: setup.network.as_ref().map_or("127.0.0.1".to_owned(), |_| Network::host(id)),
+                http: ports[0],
+                grpc: ports[1],
+                config: launcher.directory().join(format!("{id}.toml")),
+                program: setup.program.clone(),
+            };
             peers.insert(id, peer);
         }
-        let cluster = Self { setup, peers, directory };
+
+        let cluster = Self { setup, peers, launcher };
         for id in cluster.ids() {
             let text = cluster.config_of(id);
             fs::write(&cluster.peers[&id].config, text).expect("write a configuration");
@@ -152,15 +150,16 @@ impl Cluster {
 
     /// Starts every peer that does not run, side by side, and waits until all are ready.
     pub fn start_all(&mut self) {
-        let stopped = self.peers.values().filter(|peer| peer.child.is_none());
-        self.start_these(&Vec::from_iter(stopped.map(|peer| peer.id)));
+        let running = self.launcher.running();
+        let stopped = self.ids().into_iter().filter(|id| !running.contains(id));
+        self.start_these(&Vec::from_iter(stopped));
     }
 
     /// Starts these peers alone, and waits until they are ready.
     pub fn start_these(&mut self, ids: &[u64]) {
         ids.iter().for_each(|id| self.start_one(*id));
         for id in ids {
-            self.peers.get_mut(id).unwrap().child.as_mut().expect("it was started").until_ready();
+            self.launcher.process_mut(*id).until_ready();
         }
     }
 
@@ -174,12 +173,8 @@ impl Cluster {
     /// Tells a peer to leave, waits until it has with success, and returns how long that took.
     pub fn terminate(&mut self, id: u64) -> Duration {
         let start = Instant::now();
-        Process::stop_all([self.take(id)]);
+        self.launcher.stop(&[id]);
         start.elapsed()
-    }
-
-    fn take(&mut self, id: u64) -> Process {
-        self.peers.get_mut(&id).unwrap().child.take().expect("the peer runs")
     }
 
     /// Changes a peer's configuration for its next start: a line more, and a line of the engine's.
@@ -202,24 +197,23 @@ impl Cluster {
 
     /// Starts one peer again without waiting.
     pub fn start_one(&mut self, id: u64) {
-        self.peers.get_mut(&id).unwrap().spawn(&self.setup);
+        self.launcher.start(id, &mut self.peers[&id].command(&self.setup), "out");
     }
 
     /// Ends a peer as a power switch would end its process.
     pub fn kill(&mut self, id: u64) {
-        let mut process = self.take(id);
-        assert_eq!(process.ended(), None, "peer {id} had ended by itself:\n{}", self.log_of(id));
-        Process::kill_all([process]);
+        self.launcher.assert_alive(id);
+        self.launcher.kill(&[id]);
     }
 
     /// Ends all peers before any is waited for.
     pub fn kill_all(&mut self) {
-        Process::kill_all(self.peers.values_mut().filter_map(|peer| peer.child.take()));
+        self.launcher.kill(&self.ids());
     }
 
     /// Tells all peers to leave, and waits until each has, with success.
     pub fn terminate_all(&mut self) {
-        Process::stop_all(self.ids().into_iter().map(|id| self.take(id)));
+        self.launcher.stop(&self.ids());
     }
 
     /// Freezes a peer and the engine that it owns.
@@ -245,7 +239,7 @@ impl Cluster {
     }
 
     pub fn pid(&self, id: u64) -> u32 {
-        self.peers[&id].child.as_ref().expect("the peer runs").pid()
+        self.launcher.process(id).pid()
     }
 
     /// The pids of the engines that a peer has.
@@ -275,18 +269,18 @@ impl Cluster {
     }
 
     pub fn log_of(&self, id: u64) -> String {
-        fs::read_to_string(&self.peers[&id].log).unwrap_or_default()
+        self.launcher.log(id)
     }
 
     /// The data directory of a peer.
     pub fn data_of(&self, id: u64) -> PathBuf {
-        let place = self.setup.data.as_deref().unwrap_or(self.directory.path());
+        let place = self.setup.data.as_deref().unwrap_or(self.launcher.directory());
         place.join(format!("data-{id}"))
     }
 
     /// Waits until a peer has ended by itself.
     pub fn ended(&mut self, id: u64) -> ExitStatus {
-        self.take(id).until_ended()
+        self.launcher.take(id).until_ended()
     }
 
     /// Waits until a peer, which may be starting, says that it is not ready for a reason with this in it.
@@ -320,8 +314,7 @@ impl Cluster {
 
     /// Who leads, once the peers that answer agree on one that runs.
     pub async fn leader(&self) -> u64 {
-        let running: Vec<u64> =
-            self.peers.values().filter(|p| p.child.is_some()).map(|p| p.id).collect();
+        let running = self.launcher.running();
         let start = Instant::now();
         loop {
             let mut leaders = Vec::new();
@@ -399,20 +392,9 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        self.kill_all();
-        if std::thread::panicking() {
-            for id in self.ids() {
-                eprintln!("--- log of peer {id}\n{}", tail(&self.log_of(id), 60));
-            }
-        }
-    }
-}
-
 impl Peer {
-    fn spawn(&mut self, setup: &Setup) {
-        let mut command = match &self.network {
+    fn command(&self, setup: &Setup) -> Command {
+        let mut command = match &setup.network {
             Some(network) => network.command(self.id, &self.program),
             None => Command::new(&self.program),
         };
@@ -423,8 +405,7 @@ impl Peer {
         // Earlier releases reject this variable as an unknown key.
         command.env_remove("ATELIER_PROGRAMS").envs(setup.environment.iter().cloned());
         command.args(["start", "--config"]).arg(&self.config);
-        let out = self.log.with_extension("out");
-        self.child = Some(Process::start(&mut command, &out, &self.log));
+        command
     }
 }
 
@@ -547,9 +528,4 @@ pub fn peak_resident_bytes(pid: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the node runs");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a peak");
     line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") * 1024
-}
-
-fn tail(text: &str, lines: usize) -> String {
-    let all: Vec<&str> = text.lines().collect();
-    all[all.len().saturating_sub(lines)..].join("\n")
 }

@@ -1,14 +1,24 @@
 //! A network of its own for every peer: one namespace a peer, joined by a bridge, so that a peer can be cut
-//! off without being stopped. Needs root, `ip`, `unshare` and `nft`.
+//! off without being stopped. The tests and the simulation's process rig share it. Needs root.
 //!
 //! Everything is made inside a namespace that the calling process enters first, so that nothing of the
 //! machine's own network changes.
 
 use std::ffi::OsStr;
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 
 /// Set in the process that runs inside of the namespace.
 const INSIDE: &str = "INSIDE_TEST_NETWORK";
+/// Each program that is needed, an argument that prints its version, and its Debian package.
+const TOOLS: [(&str, &str, &str); 5] = [
+    ("ip", "-V", "iproute2"),
+    ("unshare", "--version", "util-linux"),
+    ("nsenter", "--version", "util-linux"),
+    ("nft", "--version", "nftables"),
+    ("tc", "-V", "iproute2"),
+];
+/// The address of the bridge, which is in the caller's namespace.
+pub const HUB: &str = "10.77.0.254";
 
 /// Namespaces of the peers 1 to n, each with its own address.
 #[derive(Debug)]
@@ -23,16 +33,24 @@ const OWN_NAMES: &str =
 /// Runs this program again inside a network namespace, one of its tests alone where that is named, and returns its
 /// success; `None` where it already is inside. `Err` says why this machine cannot.
 pub fn enter(test: Option<&str>) -> Result<Option<bool>, String> {
+    Ok(enter_with_status(test)?.map(|status| status.success()))
+}
+
+/// As [`enter`], and returns how the program ended.
+pub fn enter_with_status(test: Option<&str>) -> Result<Option<ExitStatus>, String> {
     if std::env::var_os(INSIDE).is_some() {
         return Ok(None);
     }
-    for (program, probe) in [("ip", "-V"), ("unshare", "--version"), ("nft", "--version")] {
-        let found = Command::new(program).arg(probe).output();
-        found.map_err(|error| format!("{program} is needed: {error}"))?;
+
+    for (program, probe, package) in TOOLS {
+        if let Err(error) = Command::new(program).arg(probe).output() {
+            return Err(format!("{program} is needed ({error}); apt-get install -y {package}"));
+        }
     }
     if !rustix::process::geteuid().is_root() {
-        return Err("only root makes network namespaces".to_owned());
+        return Err("only root makes network namespaces; run it as root".to_owned());
     }
+
     let apart = || {
         let mut command = Command::new("unshare");
         command.args(["--net", "--mount", "--propagation", "private", "--"]);
@@ -42,6 +60,7 @@ pub fn enter(test: Option<&str>) -> Result<Option<bool>, String> {
     if !probe.success() {
         return Err("this machine does not let root make network namespaces".to_owned());
     }
+
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let mut command = apart();
     command.args(["sh", "-c", OWN_NAMES]).arg(program).env(INSIDE, "1");
@@ -49,7 +68,7 @@ pub fn enter(test: Option<&str>) -> Result<Option<bool>, String> {
         Some(test) => command.args([test, "--exact", "--nocapture"]).status(),
         None => command.args(std::env::args_os().skip(1)).status(),
     };
-    status.map(|status| Some(status.success())).map_err(|error| format!("unshare: {error}"))
+    status.map(Some).map_err(|error| format!("unshare: {error}"))
 }
 
 impl Network {
@@ -58,7 +77,7 @@ impl Network {
         assert!(std::env::var_os(INSIDE).is_some(), "call `enter` first");
         ip("link set lo up");
         ip("link add hub type bridge");
-        ip("addr add 10.77.0.254/24 dev hub");
+        ip(&format!("addr add {HUB}/24 dev hub"));
         ip("link set hub up");
         let mut network = Network { names: Vec::new() };
         for id in 1..=peers {
@@ -79,11 +98,49 @@ impl Network {
         format!("10.77.0.{id}")
     }
 
-    /// A command that will run in a peer's namespace, under its own pid.
+    /// A command that will run in a peer's namespace, under its own pid, with a copy of the mounts.
     pub fn command(&self, id: u64, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", self.name(id)]).arg(program);
         command
+    }
+
+    /// As [`Network::command`], with the caller's mounts. A copy would keep unmounted disks in use.
+    pub fn command_with_same_mounts(&self, id: u64, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net=/run/netns/{}", self.name(id))).arg(program);
+        command
+    }
+
+    /// Gives the bridge another address.
+    pub fn add_hub_address(&self, address: &str) {
+        ip(&format!("addr add {address}/24 dev hub"));
+    }
+
+    /// Limits the kilobits a second that reach each peer; `None` removes the limit.
+    pub fn limit(&self, kilobits: Option<u64>) {
+        for id in 1..=self.names.len() {
+            let change = match kilobits {
+                Some(rate) => {
+                    format!("replace dev v{id} root tbf rate {rate}kbit burst 32k latency 400ms")
+                }
+                None => format!("delete dev v{id} root"),
+            };
+            let done = Command::new("tc").arg("qdisc").args(change.split(' ')).output();
+            // Where two limits overlap the first that ends takes both away.
+            let is_done = done.expect("run tc").status.success();
+            assert!(is_done || kilobits.is_none(), "tc qdisc {change}");
+        }
+    }
+
+    /// Drops a share of the packets on their way to each peer.
+    pub fn lose(&self, percent: u64) {
+        let lost = format!(
+            "table inet loss {{ chain in {{ type filter hook input priority 210; \
+             ip saddr 10.77.0.0/24 numgen random mod 100 < {percent} drop; }}; }}"
+        );
+        let rules = format!("table inet loss {{}}; delete table inet loss; {lost}");
+        (1..=self.names.len() as u64).for_each(|id| self.nft(id, &rules));
     }
 
     /// Drops every packet from and to a peer, without telling anybody.
@@ -125,8 +182,9 @@ impl Network {
         self.nft(id, "delete table inet cut");
     }
 
-    fn nft(&self, id: u64, rules: &str) {
-        let done = self.command(id, "nft").arg(rules).status().expect("run nft");
+    /// Applies firewall rules in a peer's namespace.
+    pub fn nft(&self, id: u64, rules: &str) {
+        let done = self.command_with_same_mounts(id, "nft").arg(rules).status().expect("run nft");
         assert!(done.success(), "nft {rules}");
     }
 
@@ -137,7 +195,9 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        for name in &self.names {
+        for (id, name) in (1..).zip(&self.names) {
+            // A deleted namespace keeps its links for a while, and the next network needs the name.
+            let _ = Command::new("ip").args(["link", "delete", &format!("v{id}")]).status();
             let _ = Command::new("ip").args(["netns", "delete", name]).status();
         }
         let _ = Command::new("ip").args(["link", "delete", "hub"]).status();
