@@ -54,7 +54,9 @@ async fn a_lost_cluster_comes_back_from_a_backup() {
     let settings = allow(&client, 7).await;
     let mut waiting: Vec<JobId> = Vec::new();
     for seed in 0..6 {
-        waiting.push(client.submit_request(&picture(PROMPT, seed, 50)).await.unwrap().job);
+        // Three occupy the engines, and the others wait.
+        let steps = if seed < 3 { 50 } else { 1 };
+        waiting.push(client.submit_request(&picture(PROMPT, seed, steps)).await.unwrap().job);
     }
     // Another peer's than the one that will go on from it. It looks for a job until it has come as far.
     let other = cluster.client_of(2);

@@ -49,7 +49,7 @@ async fn edit(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_size_between_multiples_of_eight_is_the_centre_of_the_next() {
-    let cluster = Cluster::start(Setup::default());
+    let cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
     let client = cluster.client();
     risen(&client, FRAMING).await;
     let sized = |width, height| picture(CAT, 7, 2).width(width).height(height);
@@ -70,7 +70,7 @@ async fn a_size_between_multiples_of_eight_is_the_centre_of_the_next() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_edit_changes_what_it_selects_and_keeps_every_other_pixel() {
-    let cluster = Cluster::start(Setup::default());
+    let cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
     let client = cluster.client();
     risen(&client, FRAMING).await;
 
@@ -103,7 +103,7 @@ async fn an_edit_changes_what_it_selects_and_keeps_every_other_pixel() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_low_denoise_changes_less_than_one_step_and_a_full_strength_warns() {
-    let cluster = Cluster::start(Setup::default());
+    let cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
     let client = cluster.client();
     risen(&client, FRAMING).await;
     let (cat, _) = generate(&client, picture(CAT, 7, 8)).await;

@@ -255,7 +255,7 @@ async fn submit_many(cluster: &Cluster, count: u64) -> Vec<JobId> {
     for seed in 0..count {
         // Through every peer in turn.
         let id = cluster.ids()[(seed % cluster.setup.peers) as usize];
-        let quick = picture(PROMPT, seed, 0);
+        let quick = picture(PROMPT, seed, 1).width(64).height(64);
         let wanted = if seed < cluster.setup.peers { slow(quick) } else { quick };
         let accepted = cluster.client_of(id).submit_request(&wanted).await;
         jobs.push(accepted.expect("the queue has room").job);

@@ -38,9 +38,8 @@ fn acts(directory: &Path, since: u64) -> Vec<String> {
 
 /// A cluster whose peers keep their logs in directories by their ids.
 fn cluster_with_files(directory: &Path) -> Cluster {
-    let mut cluster = Cluster::start(Setup::default());
+    let mut cluster = Cluster::prepare(Setup::default());
     for id in cluster.ids() {
-        cluster.terminate(id);
         let own = directory.join(id.to_string());
         cluster.configure(id, &format!("log_directory = {own:?}"), "enabled = true");
     }

@@ -493,7 +493,9 @@ async fn a_survivor_is_recovered_and_the_lost_never_come_back() {
     cluster.start_these(&[survivor]);
     let mut jobs = Vec::new();
     for seed in 0..12 {
-        jobs.push(client.submit_request(&picture(PROMPT, seed, 50)).await.unwrap().job);
+        // Three occupy the engines, and the others wait.
+        let steps = if seed < 3 { 50 } else { 1 };
+        jobs.push(client.submit_request(&picture(PROMPT, seed, steps)).await.unwrap().job);
     }
     until("the survivor has them all", || async {
         let known = cluster.client_of(survivor).status().await.ok()?;

@@ -205,8 +205,7 @@ async fn a_peer_that_leaves_hands_its_job_over() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_waits_with_its_checkpoint_for_the_only_engine() {
     let setup = Setup { log: LOG, jobs: "checkpoint_steps = 1", ..Setup::default() };
-    let mut cluster = Cluster::start(setup);
-    cluster.kill_all();
+    let mut cluster = Cluster::prepare(setup);
     [2, 3].into_iter().for_each(|id| cluster.configure(id, "", "enabled = false"));
     cluster.start_all();
     let client = cluster.client();

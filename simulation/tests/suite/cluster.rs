@@ -70,6 +70,12 @@ fn calm(seed: u64, fault: Fault) -> Plan {
     let brief = Plan::brief(seed).without_versions();
     let mut plan = Plan { faults: vec![fault], acts: Vec::new(), ..brief };
     plan.shape.snapshot_entries = 10_000;
+
+    // The faults are over by then.
+    let end_ms = rounds(15_000, plan.shape.heal_ms);
+    plan.shape.heal_ms = end_ms;
+    plan.wishes.retain(|wish| wish.at_ms <= end_ms);
+    plan.deeds.retain(|deed| deed.at_ms <= end_ms);
     plan
 }
 
@@ -155,8 +161,9 @@ fn whatever_was_written_wrong_is_found_out_however_it_was() {
         if is_extra && found_out.len() == 3 {
             break;
         }
-        let can_hit_votes = [Damage::Torn, Damage::Corrupted];
-        let damages: &[Damage] = if is_extra { &can_hit_votes } else { &Damage::ALL };
+        let both = [Damage::Torn, Damage::Corrupted];
+        let can_hit_votes = rounds(&both[seed as usize % 2..][..1], &both);
+        let damages: &[Damage] = if is_extra { can_hit_votes } else { &Damage::ALL };
         for &how in damages {
             let kind = FaultKind::Damage { peer: 1 + seed % 3, how };
             let mut plan = calm(seed, Fault { at_ms: 9_000, for_ms: 2_000, kind });

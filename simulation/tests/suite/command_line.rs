@@ -1,5 +1,6 @@
 //! What the command line answers to mistakes, and to a reader who has seen enough.
 
+use atelier_simulation::cluster::Plan;
 use atelier_simulation::scenario::{Scenario, World};
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
@@ -54,7 +55,7 @@ fn what_is_neither_a_seed_nor_a_file_is_told() {
 fn a_plan_is_played_in_the_world_that_it_was_made_for() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("plan.json");
-    std::fs::write(&path, Scenario::of(World::Cluster, 7).write()).expect("a plan is written");
+    std::fs::write(&path, Scenario::Cluster(Plan::brief(7)).write()).expect("a plan is written");
     let path = path.to_str().expect("it is text");
     let output = simulation(&["replay", path, "--until", "3"]).output().expect("it runs");
     let told = String::from_utf8_lossy(&output.stdout);

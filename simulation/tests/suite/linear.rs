@@ -152,7 +152,7 @@ fn every_mutator_of_the_whole_is_caught() {
 
 #[test]
 fn histories_of_whole_peers_are_spoilt_and_caught_too() {
-    for seed in 1..=6 {
+    for seed in 1..=atelier_testing::rounds(2, 6) {
         let truth = cluster::run(&cluster::Plan::brief(seed)).operations;
         for Mutator { name, property, spoil } in OF_CLIENTS {
             let mut spoilt = truth.clone();

@@ -5,6 +5,7 @@
 
 use atelier_simulation::checkers::raft::{Change, Entry, Eye, Glance, LeaderId, LogId, PROPERTIES};
 use atelier_simulation::cluster::{Plan, run};
+use atelier_testing::rounds;
 use std::collections::{BTreeMap, BTreeSet};
 
 const SEEDS: u64 = 8;
@@ -41,7 +42,12 @@ const MUTATORS: [Mutator; 15] = [
 #[test]
 fn every_mutator_is_caught_by_its_judge() {
     let mut applied: BTreeMap<&str, u64> = BTreeMap::new();
+    let places_min = rounds(1, 3);
     for seed in 1..=SEEDS {
+        if seed > rounds(1, SEEDS) && applied.len() == MUTATORS.len() {
+            break;
+        }
+
         // Among members that stay the same each spoiling is one judge's alone.
         let truth = run(&Plan { acts: Vec::new(), ..Plan::brief(seed) }).glances;
         assert_eq!(Eye::judge(&truth), Ok(()), "seed {seed}");
@@ -57,7 +63,7 @@ fn every_mutator_is_caught_by_its_judge() {
     }
     println!("{applied:#?}");
     for Mutator { name, .. } in MUTATORS {
-        assert!(applied.get(name).is_some_and(|count| *count >= 3), "{name} had no place");
+        assert!(applied.get(name).is_some_and(|count| *count >= places_min), "{name} had no place");
     }
 }
 

@@ -33,6 +33,19 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::Path;
 
+/// Plans that other tests play unchanged, with further assertions. `make test` only reads them here.
+const PLAYED_ELSEWHERE: [&str; 9] = [
+    "a-busy-cluster.json",
+    "a-greedy-tenant.json",
+    "a-pool-of-unequal-servers.json",
+    "a-revoked-key-and-a-dishonest-worker.json",
+    "a-worker-whose-node-fails.json",
+    "stars-without-a-bucket.json",
+    "webhooks-across-a-failover.json",
+    "workers-of-two-sizes.json",
+    "workers-that-come-and-go.json",
+];
+
 /// A plan of whole peers is one JSON object, one of the core rig has a line for each of its parts.
 fn world(path: &Path) -> World {
     match path.extension().and_then(OsStr::to_str) {
@@ -50,10 +63,17 @@ fn what_failed_once_does_not_fail_again() {
     for world_there in [World::Core, World::Cluster] {
         assert!(paths.iter().any(|path| world(path) == world_there), "plans of {world_there:?}");
     }
+
+    let skipped = atelier_testing::rounds(&PLAYED_ELSEWHERE[..], &[]);
     for path in paths {
         let text = fs::read_to_string(&path).expect("a plan can be read");
         let scenario = Scenario::read(world(&path), &text);
-        let played = scenario.unwrap_or_else(|e| panic!("{}: {e}", path.display())).play();
+        let scenario = scenario.unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+        if skipped.iter().any(|name| path.ends_with(name)) {
+            continue;
+        }
+
+        let played = scenario.play();
         let Some(broken) = played.broken() else { continue };
         let story = match &played {
             Played::Core(run) => {

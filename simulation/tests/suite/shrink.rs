@@ -1,9 +1,11 @@
 //! A plan that fails is made smaller and fails in the same way; a page tells its story.
 
+use atelier_simulation::cluster::Plan;
 use atelier_simulation::core::{Options, Plant, run};
 use atelier_simulation::page::Story;
 use atelier_simulation::scenario::{Played, Scenario, World};
 use atelier_simulation::shrink::shrink;
+use atelier_testing::rounds;
 
 /// Runs a plan with a bug.
 fn play(scenario: &Scenario) -> Played {
@@ -95,10 +97,12 @@ fn a_shrink_without_time_gives_back_what_it_has() {
 
 #[test]
 fn a_page_shows_processes_leaders_faults_and_operations_of_both_rigs() {
-    for (world, lanes) in
-        [(World::Core, ["leader", "node 1"]), (World::Cluster, ["machine 1", "operator"])]
-    {
-        let played = Scenario::of(world, 1).play();
+    let cluster = rounds(Plan::brief(1), Plan::of(1));
+    for (world, scenario, lanes) in [
+        (World::Core, Scenario::of(World::Core, 1), ["leader", "node 1"]),
+        (World::Cluster, Scenario::Cluster(cluster), ["machine 1", "operator"]),
+    ] {
+        let played = scenario.play();
         assert_eq!(played.broken(), None);
         let story = Story::of(&played);
         for name in lanes {

@@ -2,6 +2,7 @@
 
 use super::*;
 use atelier_client::{Client, JobRequest, Options, Tls};
+use atelier_testing::rounds;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use std::fs;
@@ -27,6 +28,8 @@ const CASES: [(&str, &str, Option<f64>, &[&str]); 8] = [
         &["prompt_extra_args_ignored"],
     ),
 ];
+/// `make test` sends these cases through every interface, and each other case through two.
+const MAIN_CASES: [usize; 3] = [0, 2, 4];
 
 /// A PNG with its metadata, and the job's warnings.
 type Outcome = (Vec<u8>, Value);
@@ -146,7 +149,7 @@ pub(super) fn reproduced(cluster: &Production, png: &[u8]) -> Vec<u8> {
 #[test]
 fn every_interface_gives_the_same_image_and_warnings() {
     let Some(cluster) = toy() else { return };
-    for (prompt, text, weight, expected) in CASES {
+    for (case, (prompt, text, weight, expected)) in CASES.into_iter().enumerate() {
         let loras: Vec<_> =
             weight.iter().map(|it| json!({ "name": "ink", "weight": it })).collect();
         let (_, plain) =
@@ -154,7 +157,10 @@ fn every_interface_gives_the_same_image_and_warnings() {
         let first = native(&cluster, prompt);
         assert_eq!(codes(&first.1), expected, "{prompt}");
         assert_eq!(newest_job(&cluster)["prompt"], text);
-        for (name, send) in INTERFACES {
+
+        let all = INTERFACES.len();
+        let count = if MAIN_CASES.contains(&case) { all } else { rounds(1, all) };
+        for (name, send) in INTERFACES.into_iter().cycle().skip(case).take(count) {
             let (png, warnings) = send(&cluster, prompt);
             let digest = newest_job(&cluster)["images"][0]["digest"].take();
             assert_eq!(digest, plain["images"][0]["digest"], "{name}: the pixels of {prompt}");
