@@ -235,7 +235,7 @@ pub fn comfy_run(workflow: &Value, url: &str, home: &Path) -> Option<Command> {
 #[must_use]
 pub fn python(package: &str) -> Option<Command> {
     let mut command = Command::new(installed("python3")?);
-    command.current_dir(SOURCES).args(["-B", "-m", package]);
+    command.current_dir(SOURCES).args(["-m", package]);
     Some(command)
 }
 

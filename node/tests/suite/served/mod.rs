@@ -133,7 +133,7 @@ impl Script {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/suite/served").join(name);
         let (input, replies) = std::io::pipe().unwrap();
         let mut python = tokio::process::Command::new(environment.join("bin/python3"));
-        python.arg("-B").arg(script).arg(settings.to_string()).stdin(input).stdout(Stdio::piped());
+        python.arg(script).arg(settings.to_string()).stdin(input).stdout(Stdio::piped());
         let mut child = python.spawn().unwrap();
         let requests = BufReader::new(child.stdout.take().unwrap()).lines();
         Some(Script { child, requests, replies })
