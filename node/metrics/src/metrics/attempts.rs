@@ -1,5 +1,6 @@
 //! Metrics of this node's attempts and their outcomes.
 
+use super::Scrape;
 use atelier_cluster::worker::Assignment;
 use atelier_engine::port::Output;
 use atelier_prompt::embed::size_of;
@@ -7,7 +8,6 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::{Registry, Unit};
 use std::time::Duration;
 
 /// Why a job was given out, as labels.
@@ -45,20 +45,30 @@ impl Attempts {
         }
     }
 
-    pub(super) fn register(&self, registry: &mut Registry) {
-        let help =
-            "Queue wait of jobs whose first attempt ran on this node, by the nodes' wall clocks";
-        registry.register_with_unit("queue_wait", help, Unit::Seconds, self.waits.clone());
-        let help = "Attempts started on this node, by cause: the first, after a failure, or after a node was lost, restarted, drained or too small";
-        registry.register("job_attempts", help, self.begun.clone());
-        let help = "Jobs that this node declined because they did not fit into its memory";
-        registry.register("jobs_too_large", help, self.too_large.clone());
-        let help = "Images generated on this node and its workers";
-        registry.register("images", help, self.images.clone());
-        let help = "Pixels per image generated on this node";
-        registry.register("image_pixels", help, self.pixels.clone());
-        let help = "Images per job generated on this node and its workers";
-        registry.register("batch_size", help, self.batch.clone());
+    pub(super) fn report(&self, scrape: &mut Scrape) {
+        scrape.add(
+            "queue_wait_seconds",
+            "Queue wait of jobs whose first attempt ran on this node, by the nodes' wall clocks",
+            self.waits.clone(),
+        );
+        scrape.add(
+            "job_attempts",
+            "Attempts started on this node, by cause: the first, after a failure, or after a node was lost, restarted, drained or too small",
+            self.begun.clone(),
+        );
+        scrape.add(
+            "jobs_too_large",
+            "Jobs that this node declined because they did not fit into its memory",
+            self.too_large.clone(),
+        );
+
+        scrape.add("images", "Images generated on this node and its workers", self.images.clone());
+        scrape.add("image_pixels", "Pixels per image generated on this node", self.pixels.clone());
+        scrape.add(
+            "batch_size",
+            "Images per job generated on this node and its workers",
+            self.batch.clone(),
+        );
     }
 
     pub(super) fn began(&self, assignment: &Assignment, now_ms: u64) {

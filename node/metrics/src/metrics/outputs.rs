@@ -4,12 +4,12 @@
 //! is drawn to find out. Orders repeat by themselves, since people have the same drawn again, and the log names what
 //! came of each, so every peer compares what all of them drew.
 
+use super::Scrape;
 use atelier_artifacts::checkpoints::order_digest;
 use atelier_cluster::worker::BETWEEN_CLASSES;
 use atelier_state::job::Digest;
 use atelier_state::{Job, JobId, Phase, State};
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::registry::Registry;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Orders that are remembered, some 100 bytes each. Filled by jobs that succeed; at the brim the one that came first is
@@ -32,9 +32,12 @@ struct Drawn {
 }
 
 impl Outputs {
-    pub(super) fn register(&self, registry: &mut Registry) {
-        let help = "Jobs whose images differ from an earlier job with the same parameters, model and determinism class";
-        registry.register("output_hash_mismatch", help, self.mismatches.clone());
+    pub(super) fn report(&self, scrape: &mut Scrape) {
+        scrape.add(
+            "output_hash_mismatch",
+            "Jobs whose images differ from an earlier job with the same parameters, model and determinism class",
+            self.mismatches.clone(),
+        );
     }
 
     /// Compares a job that has ended with an earlier one of the same order.

@@ -1,9 +1,17 @@
 //! What is counted.
 
 use super::*;
-use atelier_engine::port::Engine as _;
+use atelier_engine::port::{Engine as _, EngineState};
 use atelier_engine::testing::PaperEngine;
-use atelier_state::{Cancel, Command};
+use atelier_state::{Cancel, Command, JobId, NodeId};
+
+/// Scrapes a state, and returns the value of one series.
+fn sample(metrics: &Metrics, state: &State, series: &str) -> f64 {
+    let text =
+        metrics.render(&Observed { state, raft: &RaftStatus::default(), ready: true, now_ms: 0 });
+    let value = text.lines().find_map(|line| line.strip_prefix(series));
+    value.expect("the series exists").trim().parse().expect("it is a number")
+}
 
 #[test]
 fn a_job_that_ends_is_counted_once_and_none_from_before() {
@@ -20,18 +28,15 @@ fn a_job_that_ends_is_counted_once_and_none_from_before() {
         let cancel = Cancel { job: JobId(job), reason: String::new(), finished_ms: 2 };
         state.apply(LogIndex(index), &Command::Submit(submit));
         state.apply(LogIndex(index + 1), &Command::Cancel(cancel));
-        metrics.count_finished(&state);
-        metrics.finished.get_or_create(&Outcome { outcome: "cancelled" }).get()
+        ["jobs_total", "job_duration_seconds_sum"].map(|name| {
+            sample(&metrics, &state, &format!("atelier_{name}{{outcome=\"cancelled\"}}"))
+        })
     };
-    assert_eq!(end(1, 1), 0, "nobody said from where to count");
+    assert_eq!(end(1, 1), [0.0, 0.0], "nobody said from where to count");
     metrics.count_from(LogIndex(2));
-    assert_eq!(end(2, 3), 1);
-    let lasted = "atelier_job_duration_seconds_sum{outcome=\"cancelled\"} 0.001";
-    let mut text = String::new();
-    text::encode(&mut text, &metrics.registry).expect("a String takes every write");
-    assert!(text.lines().any(|line| line == lasted), "{text}");
+    assert_eq!(end(2, 3), [1.0, 0.001]);
     metrics.count_from(LogIndex(0));
-    assert_eq!(end(3, 5), 2);
+    assert_eq!(end(3, 5), [2.0, 0.002]);
 }
 
 #[test]
@@ -53,9 +58,7 @@ fn engines_of_one_peer_are_counted_by_their_states() {
     let unfit = EngineState::Unfit("no memory".to_owned());
     metrics.engines_are(vec![ready.clone(), ready.clone(), ready.clone()]);
     metrics.engines_are(vec![ready.clone(), unfit, ready]);
-    metrics.scrape_engines();
-    let mut text = String::new();
-    text::encode(&mut text, &metrics.registry).expect("a String takes every write");
+    let text = metrics.render_engines(true);
     for sample in [
         "atelier_engine_state{state=\"none\"} 0",
         "atelier_engine_state{state=\"ready\"} 2",
@@ -73,16 +76,16 @@ fn only_another_leader_is_a_change_of_leader() {
     for leader in [None, Some(1), None, Some(1), Some(2), Some(2)] {
         metrics.led_by(leader.map(NodeId));
     }
-    assert_eq!(metrics.leader_changes.get(), 2);
+    assert_eq!(sample(&metrics, &State::new(), "atelier_raft_leader_changes_total"), 2.0);
 }
 
 #[test]
 fn a_workers_attempts_count_on_its_node_within_limits() {
     use atelier_proto::peer::v1::AttemptTimes;
     let check = |finished: &[AttemptTimes], restarts, samples: &[&str]| {
-        let (metrics, mut text) = (Metrics::new(Path::new("/"), None), String::new());
+        let metrics = Metrics::new(Path::new("/"), None);
         metrics.record_workers(finished, restarts);
-        text::encode(&mut text, &metrics.registry).expect("a String takes every write");
+        let text = metrics.render_engines(true);
         for sample in samples {
             assert!(text.lines().any(|line| line == *sample), "{sample} in\n{text}");
         }
