@@ -83,7 +83,7 @@ pub(crate) async fn run(context: &Context, command: ControlNetCommand) -> Result
         }
     };
     if context.output.is_json() {
-        context.output.document(&Document::from(body(entries)))?;
+        context.output.document(&Document::from(body(&entries, &Holders::default())))?;
     } else {
         context.output.line(&text)?;
     }
@@ -94,25 +94,26 @@ async fn list(context: &Context, stale: StaleArgs) -> Result<Exit, Failure> {
     let reader = Reader::new(context, stale).await?;
     let (entries, holders) =
         tokio::join!(reader.client.controlnets(), Holders::read(&reader.client));
-    let entries = entries.map_err(refused)?.into_iter();
+    let entries = entries.map_err(refused)?;
     if context.output.is_json() {
-        let controlnets = entries.map(|entry| ControlNetView::listed(entry, &holders)).collect();
-        reader.document(context, Body::Controlnets { controlnets })?;
+        reader.document(context, body(&entries, &holders))?;
         return Ok(Exit::Ok);
     }
     let row = |ControlNetEntry { name, digest, bytes, .. }| {
         let stored_on = cell(holders.of("controlnet", &name));
         vec![name, size(bytes), format!("{digest:.DIGITS$}"), stored_on]
     };
-    let rows: Vec<_> = entries.map(row).collect();
+    let rows: Vec<_> = entries.into_iter().map(row).collect();
     context.output.table(&["name", "size", "digest", "stored on"], &rows)?;
     holders.note_unresponsive();
     reader.told();
     Ok(Exit::Ok)
 }
 
-fn body(entries: Vec<ControlNetEntry>) -> Body {
-    Body::Controlnets { controlnets: entries.into_iter().map(Into::into).collect() }
+fn body(entries: &[ControlNetEntry], holders: &Holders) -> Body {
+    Body::Controlnets {
+        controlnets: entries.iter().map(|it| ControlNetView::new(it, holders)).collect(),
+    }
 }
 
 fn new_name(text: &str) -> Result<String, String> {

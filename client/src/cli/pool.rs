@@ -97,7 +97,7 @@ async fn list(context: &Context, reader: Reader) -> Result<Exit, Failure> {
 }
 
 fn body(pools: &[PoolInfo]) -> Body {
-    Body::Pools { pools: pools.iter().map(PoolView::from).collect() }
+    Body::Pools { pools: pools.iter().map(PoolView::new).collect() }
 }
 
 pub(crate) fn table(context: &Context, pools: &[PoolInfo]) -> Result<(), Failure> {

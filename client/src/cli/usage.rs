@@ -10,6 +10,7 @@ use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::format::OutputArgs;
 use crate::cli::output::json::Body;
+use crate::cli::output::json::fleet::UsageView;
 use crate::cli::output::spreadsheet::{self, Cell, Sheet};
 use crate::cli::output::text::{note, plain};
 
@@ -53,7 +54,7 @@ pub(crate) async fn run(context: &Context, args: UsageArgs) -> Result<Exit, Fail
     let reader = Reader::new(context, args.stale).await?;
     let usage = reader.client.usage(&query).await?;
     if context.output.is_json() {
-        reader.document(context, Body::Usage(usage.into()))?;
+        reader.document(context, Body::Usage(UsageView::new(&usage)))?;
         return Ok(Exit::Ok);
     }
     let first = usize::from(!args.daily);

@@ -13,6 +13,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("adapters", "", ""),
     ("diffusion", "adapters", ""),
     ("imaging", "", ""),
+    ("json", "", ""),
     ("openai", "", ""),
     ("workflow", "", ""),
     ("prompt", "proto", ""),
@@ -42,7 +43,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("http-compat", "api engine http-core imaging openai ports prompt proto state workflow", ""),
     (
         "http",
-        "api auth http-compat http-core metrics net ports prompt proto state workflow",
+        "api auth http-compat http-core json metrics net ports prompt proto state workflow",
         "artifacts cluster engine imaging",
     ),
     (
@@ -57,7 +58,7 @@ const EDGES: &[(&str, &str, &str)] = &[
          state storage",
         "client testing",
     ),
-    ("client", "adapters health prompt proto workflow", ""),
+    ("client", "adapters health json prompt proto workflow", ""),
     // `clock` has unsafe code, which the simulation forbids: libraries read the system's clock without a port.
     // `proto`: the operator registers model versions that have no files to upload.
     (

@@ -44,7 +44,7 @@ pub(super) async fn run(context: &Context, args: AnonymousArgs) -> Result<Exit, 
 
 fn print(context: &Context, change: &AnonymousChange, dry_run: bool) -> Result<(), Failure> {
     if context.output.is_json() {
-        let body = Body::AnonymousChange(AnonymousView::new(change.clone(), dry_run));
+        let body = Body::AnonymousChange(AnonymousView::new(change, dry_run));
         return context.output.document(&Document::from(body));
     }
     let (before, after) = (change.before, change.after);

@@ -44,7 +44,7 @@ async fn revoke(context: &Context, name: &str, author: &Author) -> Result<Exit, 
     let workers_removed =
         workers.map(|all| all.iter().filter(|it| it.key.as_deref() == Some(name)).count());
     if context.output.is_json() {
-        let body = Body::KeyRevoked { key: key.into(), workers_removed };
+        let body = Body::KeyRevoked { key: KeyView::new(&key, None), workers_removed };
         context.output.document(&Document::from(body))?;
         return Ok(Exit::Ok);
     }
@@ -155,7 +155,7 @@ pub(super) fn print_new(
     let (name, role, expiry) = (info.name.clone(), info.role, expiry(&info));
     let is_permanent_admin = role == KeyRole::Admin && expiry == "never";
     let secret = key.expose_secret();
-    let body = Body::KeyCreated { key: secret.to_owned(), info: KeyView::new(info, limits) };
+    let body = Body::KeyCreated { key: secret.to_owned(), info: KeyView::new(&info, limits) };
     print_secret(context, &name, secret, body)?;
     note(&format!(
         "created key {name} (role {role}{tenant}, expires {expiry}); it cannot be shown again"
@@ -200,7 +200,7 @@ async fn list(context: &Context, reader: Reader) -> Result<Exit, Failure> {
         _ => limits::of(&settings, &key.name),
     };
     if context.output.is_json() {
-        let view = |key: &KeyInfo| KeyView::new(key.clone(), Some(limits(key)));
+        let view = |key: &KeyInfo| KeyView::new(key, Some(limits(key)));
         let keys = list.keys.iter().map(view).collect();
         reader.document(context, Body::Keys { keys, anonymous: list.anonymous.as_str() })?;
         return Ok(Exit::Ok);

@@ -10,6 +10,7 @@ use atelier_client::Error;
 
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::json::auth::WhoamiView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::dash;
 use args::AuthCommand;
@@ -25,7 +26,7 @@ pub(crate) async fn run(context: &Context, command: AuthCommand) -> Result<Exit,
 async fn who_am_i(context: &Context) -> Result<Exit, Failure> {
     let caller = context.any_client(PATIENCE_ASK)?.who_am_i().await.map_err(refused)?;
     if context.output.is_json() {
-        context.output.document(&Document::from(Body::Whoami(caller.into())))?;
+        context.output.document(&Document::from(Body::Whoami(WhoamiView::new(&caller))))?;
         return Ok(Exit::Ok);
     }
     let key = caller.key.as_ref();

@@ -21,12 +21,12 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(180);
 pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
     let (backups, exit) = gather(context).await?;
     if context.output.is_json() {
-        let backups = backups.iter().map(StoredBackupView::from).collect();
+        let backups = backups.iter().map(StoredBackupView::new).collect();
         context.output.document(&Document::from(Body::BackupList { backups }))?;
         return Ok(exit);
     }
     let row = |backup: &StoredBackup| {
-        let view = StoredBackupView::from(backup);
+        let view = StoredBackupView::new(backup);
         let (name, kind) = (view.name, view.kind.to_owned());
         let numbers = [backup.node, backup.log_index, backup.images].map(|it| it.to_string());
         let first = [name, kind, context.output.moment(backup.made_ms)];

@@ -2,6 +2,7 @@
 
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::json::fleet::ScalingView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note};
 use crate::cli::pool;
@@ -19,7 +20,7 @@ pub(super) async fn run(context: &Context, name: Option<String>) -> Result<Exit,
         );
     }
     if context.output.is_json() {
-        context.output.document(&Document::from(Body::Scaling(scaling.into())))?;
+        context.output.document(&Document::from(Body::Scaling(ScalingView::new(&scaling))))?;
         return Ok(Exit::Ok);
     }
     let rows = [

@@ -35,7 +35,7 @@ pub(super) async fn run(
     if dry_run {
         note("dry run: nothing was changed");
         if context.output.is_json() {
-            let members = chosen.into_iter().map(MemberView::from).collect();
+            let members = chosen.into_iter().map(MemberView::new).collect();
             context.output.document(&Document::from(Body::Members { members }))?;
             return Ok(Exit::Ok);
         }

@@ -13,6 +13,9 @@ use crate::cli::cpu_fallback;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::model::{self, describe};
 use crate::cli::output::json::member::{Counts, MemberView, PeerView, StatusView, VotersView};
+use crate::cli::output::json::model::RolloutView;
+use crate::cli::output::json::pool::PoolView;
+use crate::cli::output::json::region::RegionsView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note, wrapped};
 use crate::cli::pool;
@@ -43,13 +46,13 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
     );
     let fallbacks = fallbacks.unwrap_or_default();
     let pools = pools.unwrap_or_default();
-    view.pools = pools.iter().map(Into::into).collect();
+    view.pools = pools.iter().map(PoolView::new).collect();
     let (models, regions) = (models.unwrap_or_default(), regions.filter(|it| it.primary.is_some()));
     let region_line = regions.as_ref().and_then(region::describe::summary);
-    view.regions = regions.map(|regions| Box::new(regions.into()));
+    view.regions = regions.map(|regions| Box::new(RegionsView::new(&regions)));
     let rollout = models.rollout_in_progress();
     view.warnings.extend(describe::excluded_nodes(&models));
-    view.rollout = rollout.map(|rollout| Box::new(rollout.clone().into()));
+    view.rollout = rollout.map(|rollout| Box::new(RolloutView::new(rollout)));
     let exit = match exit(&view) {
         Exit::Unavailable if stale => Exit::Ok,
         exit => exit,
@@ -84,7 +87,7 @@ pub(crate) fn view(survey: &Survey) -> StatusView {
         cluster: newest(survey).map(|one| one.cluster.clone()).filter(|name| !name.is_empty()),
         features: newest(survey).map(|one| one.features),
         paused: newest(survey).map(|one| one.paused),
-        voters: Voters::of(&to_wire(&survey.members)).into(),
+        voters: VotersView::new(Voters::of(&to_wire(&survey.members))),
         warnings: zone_warning(&survey.members)
             .into_iter()
             .chain(unformed(survey).map(|it| atelier_health::Message::join(&it.found())))
@@ -128,7 +131,7 @@ fn peers(survey: &Survey) -> Vec<PeerView> {
                 None if member.is_ephemeral() => Some(NOT_CONTACTED.to_owned()),
                 None => Some(why(survey, &member.address)),
             };
-            PeerView::new(MemberView::from(member), status, why)
+            PeerView::new(MemberView::new(member), status, why)
         })
         .collect();
     let is_member = |node: NodeId| survey.members.iter().any(|member| member.node == node);

@@ -59,8 +59,8 @@ async fn get(context: &Context, reader: &Reader, keys: &[String]) -> Result<Exit
     }
     if context.output.is_json() {
         let settings_version = settings.version;
-        let settings = shown.into_iter().map(SettingView::from).collect();
-        let lists = lists.iter().map(ListView::from).collect();
+        let settings = shown.into_iter().map(SettingView::new).collect();
+        let lists = lists.iter().map(ListView::new).collect();
         reader.document(context, Body::Settings { settings_version, settings, lists })?;
         return Ok(Exit::Ok);
     }
@@ -169,7 +169,7 @@ async fn history(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
     let (_, lists) = reader.client.settings_and_lists().await?;
     let history = reader.client.settings_history().await?;
     if context.output.is_json() {
-        let versions = history.iter().map(VersionView::from).collect();
+        let versions = history.iter().map(VersionView::new).collect();
         reader.document(context, Body::SettingsHistory { versions })?;
         return Ok(Exit::Ok);
     }
@@ -222,12 +222,12 @@ async fn undo(context: &Context, mut change: ChangeArgs) -> Result<Exit, Failure
 async fn trail(context: &Context, reader: &Reader, limit: u32) -> Result<Exit, Failure> {
     let records = reader.client.trail(limit).await?;
     if context.output.is_json() {
-        let records = records.iter().map(TrailView::from).collect();
+        let records = records.iter().map(TrailView::new).collect();
         reader.document(context, Body::Trail { records })?;
         return Ok(Exit::Ok);
     }
     let row = |record: &atelier_client::TrailRecord| {
-        let author = AuthorView::from(&record.author);
+        let author = AuthorView::new(&record.author);
         let when = Some(record.author.at_ms).filter(|ms| *ms > 0);
         vec![
             record.log_index.to_string(),

@@ -52,7 +52,7 @@ impl Reader {
             return Err(explain::no_response(context, &survey).await);
         };
         let client = context.client_of(address, default)?;
-        Ok(Self { client, stale: Some(StaleView::new(address, status)) })
+        Ok(Self { client, stale: Some(StaleView::new(status, address)) })
     }
 
     /// Prints the answer as a document.

@@ -21,15 +21,15 @@ pub(super) async fn records(client: &Client) -> Vec<(&'static str, Body)> {
     let (settings, history, queue) =
         tokio::join!(client.settings_and_lists(), client.settings_history(), client.queue_stats());
     let settings = settings.ok().map(|(told, lists)| {
-        let lists = lists.iter().map(ListView::from).collect();
-        let settings = told.settings.iter().map(SettingView::from).collect();
+        let lists = lists.iter().map(ListView::new).collect();
+        let settings = told.settings.iter().map(SettingView::new).collect();
         ("settings.json", Body::Settings { settings_version: told.version, settings, lists })
     });
     let history = history.ok().map(|told| {
-        let versions = told.iter().map(VersionView::from).collect();
+        let versions = told.iter().map(VersionView::new).collect();
         ("history.json", Body::SettingsHistory { versions })
     });
-    let queue = queue.ok().map(|told| ("queue.json", Body::Queue(QueueView::from(&told))));
+    let queue = queue.ok().map(|told| ("queue.json", Body::Queue(QueueView::new(&told, &[], &[]))));
     [settings, history, queue].into_iter().flatten().collect()
 }
 
@@ -91,7 +91,7 @@ fn fill(
         archive.append_data(&mut header, format!("atelier/{name}"), text.as_bytes())
     };
     add("doctor.json", json::pretty(&Document::from(Body::Doctor(view.clone()))))?;
-    let members = survey.members.iter().map(MemberView::from).collect();
+    let members = survey.members.iter().map(MemberView::new).collect();
     add("members.json", json::pretty(&Document::from(Body::Members { members })))?;
     for (name, body) in records {
         add(name, json::pretty(&Document::from(body)))?;

@@ -27,7 +27,7 @@ pub(super) async fn run(
         if !context.output.is_json() {
             return show::table(context, &job, None);
         }
-        let job = JobView::from(&job).with_options(&known);
+        let job = JobView::new(&job).with_options(&known);
         context.output.document(&Document::from(Body::Job { job }))?;
         return Ok(Exit::Ok);
     }
@@ -52,7 +52,7 @@ pub(super) async fn run(
         Some(_) => Exit::Partial,
     };
     if context.output.is_json() {
-        let views = jobs.iter().map(|(job, known)| JobView::from(job).with_options(known));
+        let views = jobs.iter().map(|(job, known)| JobView::new(job).with_options(known));
         let (total, jobs) = (jobs.len() as u64, views.collect());
         context.output.document(&Document::from(Body::Jobs { jobs, total, next: None }))?;
     } else {

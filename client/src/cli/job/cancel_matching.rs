@@ -112,7 +112,7 @@ fn print(context: &Context, jobs: &[(Job, &JobInfo)]) -> Result<(), Failure> {
     if !context.output.is_json() {
         return table(context, jobs.iter().map(|(job, listed)| (job, *listed)));
     }
-    let views = jobs.iter().map(|(job, listed)| JobView::from(job).with_options(listed));
+    let views = jobs.iter().map(|(job, listed)| JobView::new(job).with_options(listed));
     let body = Body::Jobs { jobs: views.collect(), total: jobs.len() as u64, next: None };
     context.output.document(&Document::from(body))
 }

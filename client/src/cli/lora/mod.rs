@@ -39,8 +39,7 @@ pub(crate) async fn run(context: &Context, command: LoraCommand) -> Result<Exit,
                 tokio::join!(reader.client.loras(refresh), Holders::read(&reader.client));
             let loras = loras.map_err(refused)?;
             if context.output.is_json() {
-                let loras = loras.into_iter().map(|it| LoraView::listed(it, &holders)).collect();
-                reader.document(context, Body::Loras { loras })?;
+                reader.document(context, body(&loras, &holders))?;
             } else {
                 let rows: Vec<_> = loras.iter().map(|lora| row(lora, &holders)).collect();
                 let header = [
@@ -107,14 +106,14 @@ fn row(lora: &LoraEntry, holders: &Holders) -> Vec<String> {
     ]
 }
 
-fn body(loras: Vec<LoraEntry>) -> Body {
-    Body::Loras { loras: loras.into_iter().map(Into::into).collect() }
+fn body(loras: &[LoraEntry], holders: &Holders) -> Body {
+    Body::Loras { loras: loras.iter().map(|it| LoraView::new(it, holders)).collect() }
 }
 
 /// Prints the result of a change: all LoRAs as a document, or else the text.
 fn report(context: &Context, loras: Vec<LoraEntry>, text: &str) -> Result<Exit, Failure> {
     if context.output.is_json() {
-        context.output.document(&Document::from(body(loras)))?;
+        context.output.document(&Document::from(body(&loras, &Holders::default())))?;
     } else {
         context.output.line(text)?;
     }

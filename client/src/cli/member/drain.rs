@@ -139,7 +139,7 @@ pub(crate) async fn label(
     } else {
         client.set_member(member.node, &update).await?
     };
-    let view = MemberView::from(&labelled);
+    let view = MemberView::new(&labelled);
     report(context, &labelled, &format!("member {}: {}", member.node, view.labels()))
 }
 
@@ -194,7 +194,7 @@ fn has_heir(members: &[Member]) -> bool {
 
 fn report(context: &Context, member: &Member, text: &str) -> Result<Exit, Failure> {
     if context.output.is_json() {
-        let members = vec![MemberView::from(member)];
+        let members = vec![MemberView::new(member)];
         context.output.document(&Document::from(Body::Members { members }))?;
     } else {
         context.output.line(text)?;

@@ -70,14 +70,9 @@ pub(super) async fn announce_risk(context: &Context, node: NodeId) -> Result<(),
 
 fn loss_of(inventory: &Inventory, node: NodeId) -> LossView {
     let missing = inventory.items.iter().filter(|item| item.condition == CopyCondition::Missing);
-    let items = missing.map(|item| LostItemView {
-        kind: item.kind.clone(),
-        name: item.name.clone(),
-        description: item.description.clone(),
-    });
     LossView {
         count: inventory.missing,
-        items: items.collect(),
+        items: missing.map(LostItemView::new).collect(),
         unresponsive: inventory.unresponsive.iter().copied().filter(|it| *it != node).collect(),
         incomplete: (!inventory.complete).then(|| "the check timed out".to_owned()),
     }

@@ -15,7 +15,7 @@ use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::operator;
 use crate::cli::output::json::member::{LossView, MemberView};
-use crate::cli::output::json::{Body, Document};
+use crate::cli::output::json::{Body, ChangeView};
 use crate::cli::output::text::{dash, note};
 use crate::cli::quorum::{Change, ChangeKind, Voters};
 use crate::cli::worker::summary;
@@ -89,7 +89,7 @@ pub(crate) async fn run(context: &Context, command: MemberCommand) -> Result<Exi
 
 async fn list(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
     let members = reader.client.members().await?;
-    let views = members.iter().map(MemberView::from);
+    let views = members.iter().map(MemberView::new);
     if context.output.is_json() {
         reader.document(context, Body::Members { members: views.collect() })?;
     } else {
@@ -301,7 +301,8 @@ fn report(
 ) -> Result<Exit, Failure> {
     if context.output.is_json() {
         let done = matches!(done, Done::Yes(_));
-        context.output.document(&Document::change(change, node, done).with_loss(loss))?;
+        let view = ChangeView::new(change, node, done, loss);
+        context.output.document(&Body::MemberChange(view).into())?;
         return Ok(Exit::Ok);
     }
     let (Some(node), Done::Yes(way)) = (node, done) else { return Ok(Exit::Ok) };

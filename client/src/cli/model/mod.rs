@@ -80,7 +80,7 @@ fn show(
     print: impl Fn(&Models) -> Result<(), Failure>,
 ) -> Result<Exit, Failure> {
     if context.output.is_json() {
-        reader.document(context, Body::Models(Box::new(ModelsView::listed(models, holders))))?;
+        reader.document(context, Body::Models(Box::new(ModelsView::new(&models, holders))))?;
     } else {
         print(&models)?;
         holders.note_unresponsive();
@@ -92,7 +92,8 @@ fn show(
 /// Prints the result of a change: the registry as a document, or else the text.
 fn report(context: &Context, models: Models, text: &str) -> Result<Exit, Failure> {
     if context.output.is_json() {
-        context.output.document(&Document::from(Body::Models(Box::new(models.into()))))?;
+        let view = ModelsView::new(&models, &Holders::default());
+        context.output.document(&Document::from(Body::Models(Box::new(view))))?;
     } else {
         context.output.line(text)?;
     }

@@ -12,10 +12,6 @@ pub(crate) fn seconds(time: Duration) -> String {
     format!("{:.2} s", time.as_secs_f64())
 }
 
-pub(super) fn filled(text: &str) -> Option<String> {
-    (!text.is_empty()).then(|| text.to_owned())
-}
-
 /// Rows under a header, each column as wide as its widest cell.
 pub(crate) fn aligned(header: &[&str], rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
@@ -73,7 +69,8 @@ pub(crate) fn dash(value: Option<impl ToString>) -> String {
 
 /// Items separated by commas; `None` if there are none.
 pub(crate) fn joined(items: impl IntoIterator<Item = impl ToString>) -> Option<String> {
-    filled(&items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", "))
+    let items: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
+    atelier_json::non_empty(&items.join(", "))
 }
 
 /// Lists ids as `node 1` or `nodes 1, 2`.

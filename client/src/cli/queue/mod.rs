@@ -86,7 +86,7 @@ async fn limits(context: &Context, reader: &Reader) -> Result<Exit, Failure> {
     let bounds = settings.settings.iter().filter(|setting| setting.key.starts_with(QUEUE_PREFIX));
     if context.output.is_json() {
         let (settings_version, settings) =
-            (settings.version, bounds.map(SettingView::from).collect());
+            (settings.version, bounds.map(SettingView::new).collect());
         reader
             .document(context, Body::Settings { settings_version, settings, lists: Vec::new() })?;
         return Ok(Exit::Ok);

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use crate::cli::connection::context::{Context, PATIENCE_ASK, PATIENCE_CHANGE};
 use crate::cli::connection::reader::{Reader, furthest};
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::json::region::RegionsView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::note;
 use args::RegionCommand;
@@ -44,7 +45,9 @@ pub(crate) async fn run(context: &Context, command: RegionCommand) -> Result<Exi
         ));
     }
     if context.output.is_json() {
-        context.output.document(&Document::from(Body::Regions(Box::new(regions.into()))))?;
+        context
+            .output
+            .document(&Document::from(Body::Regions(Box::new(RegionsView::new(&regions)))))?;
     } else {
         context.output.line(&describe::active(&regions))?;
     }
@@ -61,7 +64,7 @@ pub(crate) async fn details(context: &Context, survey: &Survey) -> Option<Region
 async fn show(context: &Context, reader: Reader) -> Result<Exit, Failure> {
     let regions = reader.client.regions().await.map_err(refused)?;
     if context.output.is_json() {
-        reader.document(context, Body::Regions(Box::new(regions.into())))?;
+        reader.document(context, Body::Regions(Box::new(RegionsView::new(&regions))))?;
     } else {
         status::print(context, &regions)?;
         reader.told();

@@ -112,7 +112,7 @@ fn members(snapshot: &Snapshot<'_>) -> String {
     let more = match ephemeral.len().saturating_sub(EPHEMERAL_MAX) {
         0 => String::new(),
         more => {
-            let all = Vec::from_iter(ephemeral.iter().copied().map(MemberView::from));
+            let all = Vec::from_iter(ephemeral.iter().copied().map(MemberView::new));
             format!("\nand {more} more; {}", summary::line(&all))
         }
     };
@@ -127,7 +127,7 @@ fn member_row(member: &Member, status: Option<&Status>, committed: u64) -> Vec<S
     let yes = |value: bool| if value { "yes" } else { "no" }.to_owned();
     let applied = status.map(|status| status.applied_index);
     let state = match (status, member.draining, member.witness) {
-        _ if member.is_ephemeral() => MemberView::from(member).state(),
+        _ if member.is_ephemeral() => MemberView::new(member).state(),
         (None, _, _) => "unreachable",
         (_, true, _) => "draining",
         (_, _, true) => "witness",

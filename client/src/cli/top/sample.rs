@@ -9,6 +9,7 @@ use atelier_client::{
 use tokio::time::Instant;
 
 use crate::cli::cluster::status;
+use crate::cli::output::json::job::{JobView, ProgressView};
 use crate::cli::output::json::queue::QueueView;
 use crate::cli::output::json::top::{RatesView, RunningView, TopView};
 
@@ -124,15 +125,14 @@ impl Snapshot<'_> {
 
     pub(super) fn view(&self) -> TopView {
         let status = status::view(&self.reading.survey);
-        let running = self
-            .reading
-            .running
-            .iter()
-            .map(|job| RunningView { job: job.into(), progress: self.step(job).map(Into::into) });
+        let running = self.reading.running.iter().map(|job| RunningView {
+            job: JobView::new(job),
+            progress: self.step(job).map(ProgressView::new),
+        });
         TopView {
             stale: status.leader.is_none(),
             status,
-            queue: self.reading.queue.as_ref().map(QueueView::from),
+            queue: self.reading.queue.as_ref().map(|stats| QueueView::new(stats, &[], &[])),
             running: running.collect(),
             running_total: self.reading.running_total,
             rates: self.rates.map(|rates| RatesView {

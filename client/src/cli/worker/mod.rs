@@ -30,13 +30,13 @@ pub(crate) async fn run(context: &Context, command: WorkerCommand) -> Result<Exi
 async fn list(context: &Context, reader: Reader) -> Result<Exit, Failure> {
     let workers = reader.client.workers().await?;
     if context.output.is_json() {
-        let workers = workers.into_iter().map(WorkerView::from).collect();
+        let workers = workers.iter().map(WorkerView::new).collect();
         reader.document(context, Body::Workers { workers })?;
         return Ok(Exit::Ok);
     }
     let pools = workers.iter().map(|worker| worker.pool.as_ref());
     pool::table_with_column(context, &HEADER, workers.iter().map(row).zip(pools))?;
-    let members = Vec::from_iter(workers.iter().map(|it| MemberView::from(&it.member)));
+    let members = Vec::from_iter(workers.iter().map(|it| MemberView::new(&it.member)));
     note(&match members.is_empty() {
         true => "no ephemeral worker has joined; see `atelier worker token --help`".to_owned(),
         false => summary::line(&members),
@@ -60,7 +60,7 @@ fn row(worker: &EphemeralWorker) -> Vec<String> {
         dash(worker.key.as_ref()),
         dash(member.labels.get("region")),
         dash(worker.attached_to),
-        summary::state(&MemberView::from(member)).to_owned(),
+        summary::state(&MemberView::new(member)).to_owned(),
         dash(worker.engine_state.as_ref()),
         dash(worker.gpu.as_ref()),
         dash(worker.celsius.map(|celsius| format!("{celsius} °C"))),

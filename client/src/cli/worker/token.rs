@@ -7,6 +7,7 @@ use crate::cli::auth::keys::{check_name, expiry, not_created, orphan_hint, print
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::Body;
+use crate::cli::output::json::auth::KeyView;
 use crate::cli::output::text::note;
 
 pub(super) async fn run(context: &Context, args: TokenArgs) -> Result<Exit, Failure> {
@@ -25,7 +26,7 @@ pub(super) async fn run(context: &Context, args: TokenArgs) -> Result<Exit, Fail
     let warnings = warnings(&token, is_open);
     let body = Body::WorkerToken {
         token: token.expose_secret().to_owned(),
-        info: token.key.clone().into(),
+        info: KeyView::new(&token.key, None),
         addresses: token.addresses.clone(),
         tls: token.tls,
         warnings: warnings.clone(),

@@ -9,44 +9,6 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 use utoipa::openapi::RefOr;
 
-/// Declares response structs, each with a function `new` that takes the given arguments.
-///
-/// A field without `= value` is copied from the first argument. `None` is serialized as null, except
-/// that a field in the `optional` block is omitted.
-macro_rules! responses {
-    (@value $source:ident.$field:ident) => { Clone::clone(&$source.$field).into() };
-    (@value $source:ident.$field:ident $value:expr) => { $value };
-    ($(
-        $(#[$meta:meta])*
-        $name:ident($source:ident: $source_type:ty $(, $arg:ident: $arg_type:ty)*) {
-            $($(#[$field_meta:meta])* $field:ident: $type:ty $(= $value:expr)?,)*
-        } $(optional {
-            $($(#[$opt_meta:meta])* $opt:ident: $opt_type:ty = $opt_value:expr,)*
-        })?;
-    )*) => {$(
-        $(#[$meta])*
-        #[derive(serde::Serialize, utoipa::ToSchema)]
-        pub(crate) struct $name {
-            $($(#[$field_meta])* #[schema(required = true)] $field: $type,)*
-            $($(
-                $(#[$opt_meta])*
-                #[serde(skip_serializing_if = "Option::is_none")]
-                #[schema(nullable = false)]
-                $opt: Option<$opt_type>,
-            )*)?
-        }
-
-        impl $name {
-            pub(crate) fn new($source: $source_type $(, $arg: $arg_type)*) -> Self {
-                Self {
-                    $($field: responses!(@value $source.$field $($value)?),)*
-                    $($($opt: $opt_value,)*)?
-                }
-            }
-        }
-    )*};
-}
-
 /// Declares an enum that has the variants of a protobuf enum and is serialized in snake case.
 // `$text` is a `tt` because utoipa silently ignores a rename that is passed as a `literal`.
 macro_rules! string_enum {
@@ -119,12 +81,4 @@ impl From<u64> for Moment {
     fn from(ms: u64) -> Moment {
         Moment(ms)
     }
-}
-
-fn list<T, U>(items: &[T], convert: impl Fn(&T) -> U) -> Vec<U> {
-    items.iter().map(convert).collect()
-}
-
-fn non_empty(text: &str) -> Option<String> {
-    (!text.is_empty()).then(|| text.to_owned())
 }

@@ -1,27 +1,28 @@
 //! The JSON of `atelier backup list`.
 
 use atelier_client::StoredBackup;
-use serde::Serialize;
+use atelier_json::views;
 
 use crate::cli::output::text::rfc3339;
 
-#[derive(Debug, Serialize)]
-pub(crate) struct StoredBackupView {
-    pub(crate) name: String,
-    pub(crate) place: String,
-    /// `full`, `incremental` or `damaged`.
-    pub(crate) kind: &'static str,
-    node: u64,
-    made_at: String,
-    made_ms: u64,
-    log_index: u64,
-    bytes: u64,
-    images: u64,
-    missing_images: u64,
-    missing_model_files: u64,
-    encrypted: bool,
-    state_digest: Option<String>,
-    damage: Option<String>,
+views! {
+    StoredBackupView(backup: &StoredBackup) {
+        pub(crate) name: String = name_of(&backup.place).to_owned(),
+        pub(crate) place: String,
+        /// `full`, `incremental` or `damaged`.
+        pub(crate) kind: &'static str = kind_of(backup),
+        node: u64,
+        made_at: String = rfc3339(backup.made_ms),
+        made_ms: u64,
+        log_index: u64,
+        bytes: u64,
+        images: u64,
+        missing_images: u64,
+        missing_model_files: u64,
+        encrypted: bool,
+        state_digest: Option<String>,
+        damage: Option<String>,
+    };
 }
 
 impl From<&StoredBackup> for StoredBackupView {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use atelier_client::{Member, Status};
+use atelier_client::{InventoryItem, Member, Status};
+use atelier_json::{non_empty, views};
 use serde::Serialize;
 
 use super::model::RolloutView;
 use super::pool::PoolView;
 use super::region::RegionsView;
-use crate::cli::output::text::{dash, filled};
+use crate::cli::output::text::dash;
 use crate::cli::quorum::Voters;
 
 /// The cluster as all its peers see it.
@@ -42,49 +43,56 @@ pub(crate) struct Counts {
     pub(crate) terminal: u64,
 }
 
-/// One peer: what the cluster says of it, and what it says itself.
-#[derive(Debug, Serialize)]
-pub(crate) struct PeerView {
-    #[serde(flatten)]
-    pub(crate) member: MemberView,
-    pub(crate) answered: bool,
-    pub(crate) why: Option<String>,
-    pub(crate) term: Option<u64>,
-    pub(crate) last_log_index: Option<u64>,
-    pub(crate) commit_index: Option<u64>,
-    pub(crate) applied_index: Option<u64>,
-    pub(crate) version: Option<String>,
-    pub(crate) state_digest: Option<String>,
-}
+views! {
+    /// One peer: what the cluster says of it, and what it says itself.
+    PeerView(member: MemberView, status: Option<&Status>, why: Option<String>) {
+        #[serde(flatten)]
+        pub(crate) member: MemberView = member,
+        pub(crate) answered: bool = status.is_some(),
+        pub(crate) why: Option<String> = why,
+        pub(crate) term: Option<u64> = status.map(|status| status.term),
+        pub(crate) last_log_index: Option<u64> = status.map(|status| status.last_log_index),
+        pub(crate) commit_index: Option<u64> = status.map(|status| status.commit_index),
+        pub(crate) applied_index: Option<u64> = status.map(|status| status.applied_index),
+        pub(crate) version: Option<String> = status.and_then(|status| non_empty(&status.version)),
+        pub(crate) state_digest: Option<String> =
+            status.and_then(|status| non_empty(&status.state_digest)),
+    };
 
-#[derive(Debug, Serialize)]
-pub(crate) struct MemberView {
-    pub(crate) node: Option<u64>,
-    pub(crate) address: String,
-    pub(crate) role: Option<&'static str>,
-    pub(crate) leader: bool,
-    pub(crate) alive: Option<bool>,
-    pub(crate) slots: Option<u32>,
-    pub(crate) leases: Option<u32>,
-    pub(crate) engine: Option<String>,
-    pub(crate) model: Option<String>,
-    matched_index: Option<u64>,
-    witness: Option<bool>,
-    pub(crate) draining: Option<bool>,
-    pub(crate) labels: BTreeMap<String, String>,
-    features: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    serves: Option<String>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) ephemeral: bool,
-}
+    #[derive(Default)]
+    MemberView(member: &Member) {
+        pub(crate) node: Option<u64>,
+        pub(crate) address: String,
+        pub(crate) role: Option<&'static str> = Some(member.role.word()),
+        pub(crate) leader: bool,
+        pub(crate) alive: Option<bool>,
+        pub(crate) slots: Option<u32>,
+        pub(crate) leases: Option<u32>,
+        pub(crate) engine: Option<String> = non_empty(&member.engine),
+        pub(crate) model: Option<String> = non_empty(&member.model),
+        matched_index: Option<u64>,
+        witness: Option<bool>,
+        pub(crate) draining: Option<bool>,
+        pub(crate) labels: BTreeMap<String, String>,
+        features: Option<u32> = (member.features > 0).then_some(member.features),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        serves: Option<String> = member.served_model().map(str::to_owned),
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub(crate) ephemeral: bool = member.is_ephemeral(),
+    };
 
-#[derive(Debug, Serialize)]
-pub(crate) struct VotersView {
-    pub(crate) voters: usize,
-    pub(crate) alive: usize,
-    pub(crate) quorum: usize,
-    pub(crate) tolerates: usize,
+    VotersView(voters: Voters) {
+        pub(crate) voters: usize = voters.total,
+        pub(crate) alive: usize,
+        pub(crate) quorum: usize = voters.quorum(),
+        pub(crate) tolerates: usize = voters.tolerates(),
+    };
+
+    LostItemView(item: &InventoryItem) {
+        pub(crate) kind: String,
+        pub(crate) name: String,
+        pub(crate) description: String,
+    };
 }
 
 /// What no other responding member stores when one is removed by force.
@@ -97,47 +105,6 @@ pub(crate) struct LossView {
     pub(crate) unresponsive: Vec<u64>,
     /// Why more may be lost than is counted.
     pub(crate) incomplete: Option<String>,
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct LostItemView {
-    pub(crate) kind: String,
-    pub(crate) name: String,
-    pub(crate) description: String,
-}
-
-impl From<&Member> for MemberView {
-    fn from(member: &Member) -> Self {
-        Self {
-            node: Some(member.node),
-            address: member.address.clone(),
-            role: Some(member.role.word()),
-            leader: member.leader,
-            alive: Some(member.alive),
-            slots: Some(member.slots),
-            leases: Some(member.leases),
-            engine: filled(&member.engine),
-            model: filled(&member.model),
-            matched_index: member.matched_index,
-            witness: Some(member.witness),
-            draining: Some(member.draining),
-            labels: member.labels.clone(),
-            features: (member.features > 0).then_some(member.features),
-            serves: member.served_model().map(str::to_owned),
-            ephemeral: member.is_ephemeral(),
-        }
-    }
-}
-
-impl From<Voters> for VotersView {
-    fn from(voters: Voters) -> Self {
-        Self {
-            voters: voters.total,
-            alive: voters.alive,
-            quorum: voters.quorum(),
-            tolerates: voters.tolerates(),
-        }
-    }
 }
 
 impl MemberView {
@@ -174,44 +141,11 @@ impl MemberView {
     pub(crate) fn labels(&self) -> String {
         let all = self.labels.iter().map(|(key, value)| format!("{key}={value}"));
         let all = all.collect::<Vec<_>>().join(",");
-        dash(filled(&all))
+        dash(non_empty(&all))
     }
 
     /// An address that is no member's, or not known to be.
     pub(crate) fn stranger(address: &str, node: Option<u64>) -> Self {
-        Self {
-            node,
-            address: address.to_owned(),
-            role: None,
-            leader: false,
-            alive: None,
-            slots: None,
-            leases: None,
-            engine: None,
-            model: None,
-            matched_index: None,
-            witness: None,
-            draining: None,
-            labels: BTreeMap::new(),
-            features: None,
-            serves: None,
-            ephemeral: false,
-        }
-    }
-}
-
-impl PeerView {
-    pub(crate) fn new(member: MemberView, status: Option<&Status>, why: Option<String>) -> Self {
-        Self {
-            member,
-            answered: status.is_some(),
-            why,
-            term: status.map(|status| status.term),
-            last_log_index: status.map(|status| status.last_log_index),
-            commit_index: status.map(|status| status.commit_index),
-            applied_index: status.map(|status| status.applied_index),
-            version: status.and_then(|status| filled(&status.version)),
-            state_digest: status.and_then(|status| filled(&status.state_digest)),
-        }
+        Self { node, address: address.to_owned(), ..Self::default() }
     }
 }

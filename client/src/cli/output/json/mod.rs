@@ -19,6 +19,7 @@ pub(crate) mod top;
 use std::collections::BTreeMap;
 
 use atelier_client::{Event, JobInfo};
+use atelier_json::views;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -254,28 +255,28 @@ pub(crate) struct BenchView {
     pub(crate) errors: BTreeMap<String, u64>,
 }
 
-#[derive(Debug, Serialize)]
-pub(crate) struct ChangeView {
-    change: &'static str,
-    node: Option<u64>,
-    address: String,
-    done: bool,
-    dry_run: bool,
-    before: VotersView,
-    after: VotersView,
-    warnings: Vec<String>,
-    /// Only for a forced removal or replacement.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lost: Option<LossView>,
-}
+views! {
+    ChangeView(change: &Change, node: Option<u64>, done: bool, lost: Option<LossView>) {
+        change: &'static str = change.kind.word(),
+        node: Option<u64> = node,
+        address: String,
+        done: bool = done,
+        dry_run: bool = !done,
+        before: VotersView = VotersView::new(change.before),
+        after: VotersView = VotersView::new(change.after),
+        warnings: Vec<String>,
+    } optional {
+        /// Only for a forced removal or replacement.
+        lost: LossView = lost,
+    };
 
-#[derive(Debug, Serialize)]
-pub(crate) struct ErrorView {
-    code: u8,
-    what: String,
-    why: Vec<String>,
-    hints: Vec<String>,
-    leader: Option<String>,
+    ErrorView(failure: &Failure) {
+        code: u8 = failure.exit as u8,
+        what: String,
+        why: Vec<String>,
+        hints: Vec<String>,
+        leader: Option<String>,
+    };
 }
 
 impl From<Body> for Document {
@@ -290,44 +291,13 @@ impl Document {
     }
 
     pub(crate) fn event(job: &JobInfo, event: &Event) -> Self {
-        let progress = event.progress.as_ref().map(ProgressView::from);
+        let progress = event.progress.as_ref().map(ProgressView::new);
         let job = JobView::from(job);
         Body::Event { job, log_index: event.log_index, progress }.into()
     }
 
     pub(crate) fn error(failure: &Failure) -> Self {
-        let error = ErrorView {
-            code: failure.exit as u8,
-            what: failure.what.clone(),
-            why: failure.why.clone(),
-            hints: failure.hints.clone(),
-            leader: failure.leader.clone(),
-        };
-        Body::Error { error }.into()
-    }
-
-    pub(crate) fn change(change: &Change, node: Option<u64>, done: bool) -> Self {
-        let view = VotersView::from;
-        Body::MemberChange(ChangeView {
-            change: change.kind.word(),
-            node,
-            address: change.address.clone(),
-            done,
-            dry_run: !done,
-            before: view(change.before),
-            after: view(change.after),
-            warnings: change.warnings.clone(),
-            lost: None,
-        })
-        .into()
-    }
-
-    /// Adds what is lost to the document of a membership change.
-    pub(crate) fn with_loss(mut self, loss: Option<LossView>) -> Self {
-        if let Body::MemberChange(change) = &mut self.body {
-            change.lost = loss;
-        }
-        self
+        Body::Error { error: ErrorView::new(failure) }.into()
     }
 }
 

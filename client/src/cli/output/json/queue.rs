@@ -1,76 +1,101 @@
 //! JSON output for the queue, the settings and the audit log.
 
 use atelier_client::{
-    Author, JobId, ListSetting, Phase, PoolInfo, QueueStats, ServedQueue, Setting, SettingChange,
-    SettingValue, SettingsVersion, TrailRecord,
+    Author, JobId, ListSetting, Phase, PoolInfo, PriorityStats, QueueStats, ServedQueue, Setting,
+    SettingChange, SettingValue, SettingsVersion, TenantStats, TrailRecord,
 };
+use atelier_json::{list, non_empty, views};
 use serde::Serialize;
 
 use super::pool::PoolView;
-use crate::cli::output::text::{filled, rfc3339};
+use crate::cli::output::text::rfc3339;
 
-#[derive(Debug, Serialize)]
-pub(crate) struct QueueView {
-    queued: u64,
-    delayed: u64,
-    leased: u64,
-    succeeded: u64,
-    failed: u64,
-    cancelled: u64,
-    forgotten: u64,
-    paused: bool,
-    jobs_max: u64,
-    tenant_jobs_max: Option<u64>,
-    priorities: Vec<PriorityView>,
-    tenants: Vec<TenantView>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    served: Vec<ServedView>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pools: Vec<PoolView>,
-}
+views! {
+    QueueView(stats: &QueueStats, served: &[ServedQueue], pools: &[PoolInfo]) {
+        queued: u64,
+        delayed: u64,
+        leased: u64,
+        succeeded: u64,
+        failed: u64,
+        cancelled: u64,
+        forgotten: u64,
+        paused: bool,
+        jobs_max: u64,
+        tenant_jobs_max: Option<u64>,
+        priorities: Vec<PriorityView> = list(&stats.priorities, PriorityView::new),
+        tenants: Vec<TenantView> = list(&stats.tenants, TenantView::new),
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        served: Vec<ServedView> = list(served, ServedView::new),
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pools: Vec<PoolView> = list(pools, PoolView::new),
+    };
 
-#[derive(Debug, Serialize)]
-struct ServedView {
-    model: String,
-    queued: u64,
-    delayed: u64,
-    leased: u64,
-    oldest: Option<String>,
-    jobs_max: u64,
-    slots: u32,
-    nodes: Vec<u64>,
-}
+    ServedView(queue: &ServedQueue) {
+        model: String,
+        queued: u64,
+        delayed: u64,
+        leased: u64,
+        oldest: Option<String> = queue.oldest_ms.map(rfc3339),
+        jobs_max: u64,
+        slots: u32,
+        nodes: Vec<u64>,
+    };
 
-impl QueueView {
-    pub(crate) fn new(stats: &QueueStats, served: &[ServedQueue], pools: &[PoolInfo]) -> Self {
-        let view = |queue: &ServedQueue| ServedView {
-            model: queue.model.clone(),
-            queued: queue.queued,
-            delayed: queue.delayed,
-            leased: queue.leased,
-            oldest: queue.oldest_ms.map(rfc3339),
-            jobs_max: queue.jobs_max,
-            slots: queue.slots,
-            nodes: queue.nodes.clone(),
-        };
-        let pools = pools.iter().map(PoolView::from).collect();
-        Self { served: served.iter().map(view).collect(), pools, ..Self::from(stats) }
-    }
-}
+    PriorityView(stats: &PriorityStats) {
+        priority: u32,
+        queued: u64,
+        oldest: Option<String> = stats.oldest_ms.map(rfc3339),
+    };
 
-#[derive(Debug, Serialize)]
-struct PriorityView {
-    priority: u32,
-    queued: u64,
-    oldest: Option<String>,
-}
+    TenantView(stats: &TenantStats) {
+        tenant: String,
+        queued: u64,
+        leased: u64,
+        weight: u64,
+    };
 
-#[derive(Debug, Serialize)]
-struct TenantView {
-    tenant: String,
-    queued: u64,
-    leased: u64,
-    weight: u64,
+    ListView(setting: &ListSetting) {
+        key: String,
+        items: Vec<String>,
+        about: String,
+        version: Option<u64>,
+    };
+
+    SettingView(setting: &Setting) {
+        key: String,
+        value: ValueView,
+        default: ValueView,
+        least: u64,
+        most: u64,
+        unit: Option<String> = non_empty(&setting.unit),
+        about: String,
+        version: Option<u64>,
+    };
+
+    VersionView(version: &SettingsVersion) {
+        version: u64,
+        before: Vec<ChangeView> = list(&version.before, ChangeView::new),
+        after: Vec<ChangeView> = list(&version.after, ChangeView::new),
+        author: AuthorView = AuthorView::new(&version.author),
+    };
+
+    /// A null is the default.
+    ChangeView(change: &SettingChange) {
+        key: String,
+        value: Option<ValueView> = change.value.map(ValueView::from),
+    };
+
+    AuthorView(author: &Author) {
+        pub(crate) who: Option<String> = non_empty(&author.who),
+        pub(crate) why: Option<String> = non_empty(&author.why),
+        at: Option<String> = (author.at_ms > 0).then(|| rfc3339(author.at_ms)),
+    };
+
+    TrailView(record: &TrailRecord) {
+        log_index: u64,
+        act: String,
+        author: AuthorView = AuthorView::new(&record.author),
+    };
 }
 
 /// A job that a purge leaves.
@@ -128,93 +153,12 @@ enum ValueView {
     List(Vec<String>),
 }
 
-#[derive(Debug, Serialize)]
-pub(crate) struct ListView {
-    key: String,
-    items: Vec<String>,
-    about: String,
-    version: Option<u64>,
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct SettingView {
-    key: String,
-    value: ValueView,
-    default: ValueView,
-    least: u64,
-    most: u64,
-    unit: Option<String>,
-    about: String,
-    version: Option<u64>,
-}
-
 /// A setting that changes, or differs.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct SettingDifference {
     key: String,
     before: ValueView,
     after: ValueView,
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct VersionView {
-    version: u64,
-    before: Vec<ChangeView>,
-    after: Vec<ChangeView>,
-    author: AuthorView,
-}
-
-/// A null is the default.
-#[derive(Debug, Serialize)]
-struct ChangeView {
-    key: String,
-    value: Option<ValueView>,
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct AuthorView {
-    pub(crate) who: Option<String>,
-    pub(crate) why: Option<String>,
-    at: Option<String>,
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct TrailView {
-    log_index: u64,
-    act: String,
-    author: AuthorView,
-}
-
-impl From<&QueueStats> for QueueView {
-    fn from(stats: &QueueStats) -> Self {
-        let priorities = stats.priorities.iter().map(|of| PriorityView {
-            priority: of.priority,
-            queued: of.queued,
-            oldest: of.oldest_ms.map(rfc3339),
-        });
-        let tenants = stats.tenants.iter().map(|of| TenantView {
-            tenant: of.tenant.clone(),
-            queued: of.queued,
-            leased: of.leased,
-            weight: of.weight,
-        });
-        Self {
-            served: Vec::new(),
-            pools: Vec::new(),
-            queued: stats.queued,
-            delayed: stats.delayed,
-            leased: stats.leased,
-            succeeded: stats.succeeded,
-            failed: stats.failed,
-            cancelled: stats.cancelled,
-            forgotten: stats.forgotten,
-            paused: stats.paused,
-            jobs_max: stats.jobs_max,
-            tenant_jobs_max: stats.tenant_jobs_max,
-            priorities: priorities.collect(),
-            tenants: tenants.collect(),
-        }
-    }
 }
 
 impl From<SettingValue> for ValueView {
@@ -237,28 +181,6 @@ impl ValueView {
     }
 }
 
-impl From<&Setting> for SettingView {
-    fn from(setting: &Setting) -> Self {
-        Self {
-            key: setting.key.clone(),
-            value: setting.value.into(),
-            default: setting.default.into(),
-            least: setting.least,
-            most: setting.most,
-            unit: filled(&setting.unit),
-            about: setting.about.clone(),
-            version: setting.version,
-        }
-    }
-}
-
-impl From<&ListSetting> for ListView {
-    fn from(list: &ListSetting) -> Self {
-        let ListSetting { key, items, about, version, .. } = list.clone();
-        Self { key, items, about, version }
-    }
-}
-
 impl SettingDifference {
     pub(crate) fn of_list(key: &str, before: Vec<String>, after: Vec<String>) -> Self {
         Self { key: key.to_owned(), before: ValueView::List(before), after: ValueView::List(after) }
@@ -271,34 +193,5 @@ impl SettingDifference {
     /// The cells of a table: key, before, after.
     pub(crate) fn cells(&self) -> Vec<String> {
         vec![self.key.clone(), self.before.word(), self.after.word()]
-    }
-}
-
-impl From<&SettingsVersion> for VersionView {
-    fn from(version: &SettingsVersion) -> Self {
-        let change = |change: &SettingChange| ChangeView {
-            key: change.key.clone(),
-            value: change.value.map(ValueView::from),
-        };
-        Self {
-            version: version.version,
-            before: version.before.iter().map(change).collect(),
-            after: version.after.iter().map(change).collect(),
-            author: (&version.author).into(),
-        }
-    }
-}
-
-impl From<&Author> for AuthorView {
-    fn from(author: &Author) -> Self {
-        let at = (author.at_ms > 0).then(|| rfc3339(author.at_ms));
-        Self { who: filled(&author.who), why: filled(&author.why), at }
-    }
-}
-
-impl From<&TrailRecord> for TrailView {
-    fn from(record: &TrailRecord) -> Self {
-        let (log_index, act) = (record.log_index, record.act.clone());
-        Self { log_index, act, author: (&record.author).into() }
     }
 }

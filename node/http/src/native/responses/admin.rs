@@ -1,7 +1,8 @@
 //! Settings, the audit log, diagnostics and API keys.
 
-use super::{Moment, list, non_empty, wire};
+use super::{Moment, wire};
 use crate::error::details;
+use atelier_json::{list, non_empty, responses};
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;

@@ -1,6 +1,7 @@
 //! Backups.
 
 use super::{Moment, wire};
+use atelier_json::responses;
 
 type Listing = Result<wire::ListBackupsReply, tonic::Status>;
 

@@ -1,7 +1,8 @@
 //! The cluster, its queue and its regions.
 
 use super::options::{JobParameter, JobParameters};
-use super::{Moment, list, non_empty, wire};
+use super::{Moment, wire};
+use atelier_json::{list, non_empty, responses};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;

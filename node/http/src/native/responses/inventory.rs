@@ -1,6 +1,7 @@
 //! The inventory of stored files and images.
 
-use super::{list, wire};
+use super::wire;
+use atelier_json::{list, responses};
 
 string_enum! { InventoryCondition from wire::inventory_item::Condition {
     Safe, OneRegion, TooFew, Missing, Unspecified,

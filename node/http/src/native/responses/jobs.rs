@@ -1,8 +1,9 @@
 //! Jobs, their events and their images.
 
-use super::{Moment, list, non_empty, wire};
+use super::{Moment, wire};
 use crate::job::picture_of;
 use crate::links::Links;
+use atelier_json::{list, non_empty, responses};
 use atelier_prompt::infotext::as_written;
 use atelier_prompt::options;
 use base64::Engine as _;

@@ -1,7 +1,8 @@
 //! Model versions, rollouts and LoRAs.
 
-use super::{Moment, list, wire};
+use super::{Moment, wire};
 use crate::links::Links;
+use atelier_json::{list, responses};
 
 string_enum! { StorageFaultKind from wire::storage_fault::Kind { Disk, Unavailable, Unspecified } }
 string_enum! { RolloutPhase from wire::rollout::Phase {

@@ -1,5 +1,6 @@
 //! What the responses derive from the table of parameters.
 
+use atelier_json::{list, responses};
 use atelier_prompt::options::{self, Parameter, SIDE_MULTIPLE, Values};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -23,7 +24,7 @@ responses! {
         multiple_of: u32 = matches!(row.values, Values::Side(_))
             .then_some(if feature_level < options::editing::LEVEL { SIDE_MULTIPLE } else { 1 }),
         choices: Vec<JobParameterChoice> = match row.values {
-            Values::Choice(choices) => Some(super::list(choices, JobParameterChoice::new)),
+            Values::Choice(choices) => Some(list(choices, JobParameterChoice::new)),
             _ => None,
         },
         /// As text. Absent if the model decides, or if leaving the parameter out turns it off

@@ -1,6 +1,7 @@
 //! The tenants' usage and the scaling signal.
 
-use super::{list, non_empty, wire};
+use super::wire;
+use atelier_json::{list, non_empty, responses};
 
 responses! {
     Usage(reply: &wire::GetUsageReply) {
