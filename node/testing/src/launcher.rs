@@ -9,21 +9,18 @@ use tempfile::TempDir;
 
 /// The running nodes and their directory, in which node N logs to `N.log`.
 ///
-/// Dropping it kills the nodes and deletes the directory. In a failing test it prints the logs.
+/// Dropping it kills the nodes and deletes the directory.
 pub(crate) struct Launcher {
     running: BTreeMap<u64, Process>,
     ever_started: BTreeSet<u64>,
-    /// How many lines from the end of each log a failing test prints.
-    printed_lines_max: usize,
     directory: TempDir,
 }
 
 impl Launcher {
-    pub(crate) fn new(printed_lines_max: usize) -> Launcher {
+    pub(crate) fn new() -> Launcher {
         Launcher {
             running: BTreeMap::new(),
             ever_started: BTreeSet::new(),
-            printed_lines_max,
             directory: tempfile::tempdir().expect("a temporary directory"),
         }
     }
@@ -83,10 +80,9 @@ impl Launcher {
     fn file(&self, node: u64, extension: &str) -> PathBuf {
         self.directory().join(format!("{node}.{extension}"))
     }
-}
 
-impl Drop for Launcher {
-    fn drop(&mut self) {
+    /// Kills all nodes. In a failing test it prints the last lines of each log.
+    pub(crate) fn finish(&mut self, lines_max: usize) {
         self.kill(&self.running());
         if !std::thread::panicking() {
             return;
@@ -95,7 +91,7 @@ impl Drop for Launcher {
         for node in &self.ever_started {
             let log = self.log(*node);
             let lines = Vec::from_iter(log.lines());
-            let first = lines.len().saturating_sub(self.printed_lines_max);
+            let first = lines.len().saturating_sub(lines_max);
             eprintln!("--- log of node {node}\n{}", lines[first..].join("\n"));
         }
     }

@@ -134,7 +134,7 @@ impl Production {
 
     fn found(host: &str, model: Option<Model>, programs: Option<PathBuf>) -> Option<Production> {
         let minio = Minio::start()?;
-        let launcher = Launcher::new(usize::MAX);
+        let launcher = Launcher::new();
 
         let identity = launcher.directory().join("backup.key");
         if Command::new("age-keygen").arg("-o").arg(&identity).output().is_err() {
@@ -337,6 +337,12 @@ impl Production {
         command.current_dir(directory).env_clear().env("HOME", directory).env("TMPDIR", directory);
         command.env("HF_HUB_OFFLINE", "1");
         command
+    }
+}
+
+impl Drop for Production {
+    fn drop(&mut self) {
+        self.launcher.finish(usize::MAX);
     }
 }
 

@@ -95,10 +95,9 @@ pub fn command_line() -> PathBuf {
 
 /// A cluster; its processes end with it.
 pub struct Cluster {
-    // First, so that the nodes end before their network.
-    launcher: Launcher,
     pub setup: Setup,
     pub peers: BTreeMap<u64, Peer>,
+    launcher: Launcher,
 }
 
 /// One peer, running or not.
@@ -121,7 +120,7 @@ impl Cluster {
 
     /// Writes the nodes' configurations, and starts nothing.
     pub fn prepare(setup: Setup) -> Self {
-        let launcher = Launcher::new(PRINTED_LINES_MAX);
+        let launcher = Launcher::new();
         let mut peers = BTreeMap::new();
         let ports = free_ports(2 * setup.peers as usize);
         for (id, ports) in (1..=setup.peers).zip(ports.chunks(2)) {
@@ -389,6 +388,12 @@ impl Cluster {
             model = self.setup.model,
             slots = self.setup.slots,
         )
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.launcher.finish(PRINTED_LINES_MAX);
     }
 }
 
