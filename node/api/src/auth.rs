@@ -11,10 +11,15 @@ pub(crate) mod worker_keys;
 
 use crate::convert::{self, Invalid};
 use crate::error::{refused, unavailable};
-use crate::jobs::submit::level_needed;
+use crate::gateway::Common;
 use crate::messages::{errors, pools};
 use crate::models::excerpt;
-use crate::{Gateway, RequestContext};
+use crate::replica::{Replica, level_needed};
+use crate::requests::Requests;
+use crate::{Examined, RequestContext};
+use atelier_auth::Authenticator;
+use atelier_metrics::metrics::Metrics;
+use atelier_ports::{Clock, Entropy};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::credentials::{Fingerprint, KEY_RANDOM_BYTES, new_key};
 use atelier_state::auth::{
@@ -22,12 +27,37 @@ use atelier_state::auth::{
 };
 use atelier_state::fleet::FleetChange;
 use atelier_state::{Author, ChangeAuth, Command, Digest, State, features, validate};
+use std::sync::Arc;
 use tonic::{Code, Status};
 
 /// The longest lifetime of a key that expires: 100 years.
 const EXPIRES_IN_S_MAX: u64 = 100 * 365 * 86_400;
 
-impl Gateway {
+/// Authenticates requests, and manages API keys and worker keys.
+#[non_exhaustive]
+pub struct Access {
+    replica: Arc<Replica>,
+    requests: Arc<Requests>,
+    authenticator: Authenticator,
+    clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
+    examined: Examined,
+    metrics: Arc<Metrics>,
+}
+
+impl Access {
+    pub(crate) fn new(common: &Common) -> Arc<Access> {
+        Arc::new(Access {
+            replica: common.replica.clone(),
+            requests: common.requests.clone(),
+            authenticator: common.parts.authenticator.clone(),
+            clock: common.parts.clock.clone(),
+            entropy: common.parts.entropy.clone(),
+            examined: common.parts.examined.clone(),
+            metrics: common.parts.metrics.clone(),
+        })
+    }
+
     /// Returns the caller's key and role, and how this node is protected.
     pub fn read_identity(&self, context: &RequestContext) -> wire::WhoAmIReply {
         let identity = &context.principal.identity;
@@ -36,9 +66,9 @@ impl Gateway {
             key: identity.key().map(|key| describe(key)),
             role: identity.role().map_or("", Role::code).to_owned(),
             tenant: tenant.unwrap_or_default().to_owned(),
-            anonymous: self.authenticator().anonymous().code().to_owned(),
-            tls: self.has_tls(),
-            exposed: self.parts.examined.is_exposed,
+            anonymous: self.authenticator.anonymous().code().to_owned(),
+            tls: self.examined.tls.is_some(),
+            exposed: self.examined.is_exposed,
         }
     }
 
@@ -48,15 +78,15 @@ impl Gateway {
     /// UNAVAILABLE without a leader, unless the context allows stale reads.
     pub async fn read_keys(&self, context: &RequestContext) -> Result<wire::ListKeysReply, Status> {
         let read = async {
-            self.freshen(context).await?;
-            let policy = self.authenticator().policy();
+            self.replica.freshen(context).await?;
+            let policy = self.authenticator.policy();
             let mut keys: Vec<_> = policy.keys.values().map(|key| describe(key)).collect();
-            let state = self.view().state;
+            let state = self.replica.state();
             keys.extend(state.fleet().keys.values().map(|key| worker_keys::describe(key)));
             keys.sort_unstable_by(|a, b| a.name.cmp(&b.name));
             Ok(wire::ListKeysReply { keys, anonymous: policy.anonymous.code().to_owned() })
         };
-        self.measured(context, "ListKeys", read).await
+        self.requests.measured(context, "ListKeys", read).await
     }
 
     /// Generates a key on this node and adds it. Returns its description and the key itself.
@@ -70,7 +100,7 @@ impl Gateway {
         request: wire::CreateKeyRequest,
     ) -> Result<(wire::Key, String), Status> {
         let mut random = [0; KEY_RANDOM_BYTES];
-        self.parts.entropy.fill(&mut random);
+        self.entropy.fill(&mut random);
         self.add_generated_key(context, request, &random).await
     }
 
@@ -92,7 +122,7 @@ impl Gateway {
         context: &RequestContext,
         request: wire::CreateKeyRequest,
     ) -> Result<wire::Key, Status> {
-        self.measured(context, "CreateKey", self.store_key(context, request)).await
+        self.requests.measured(context, "CreateKey", self.store_key(context, request)).await
     }
 
     /// Adds an admin key for a caller that knows the cluster token.
@@ -103,14 +133,14 @@ impl Gateway {
         mut request: wire::CreateKeyRequest,
     ) -> Result<wire::Key, Status> {
         let recover = async {
-            if !self.authenticator().is_node_credential(node_credential) {
+            if !self.authenticator.is_node_credential(node_credential) {
                 return Err(errors::join_token_wrong().status(Code::Unauthenticated));
             }
             request.role = Role::Admin.code().to_owned();
             request.who = "the holder of the token".to_owned();
             self.store_key(context, request).await
         };
-        self.measured(context, "RecoverAdmin", recover).await
+        self.requests.measured(context, "RecoverAdmin", recover).await
     }
 
     /// Revokes a key, and returns what it was. A worker key's workers are removed with it.
@@ -125,7 +155,7 @@ impl Gateway {
     ) -> Result<wire::Key, Status> {
         let wire::RevokeKeyRequest { name, who, why } = request;
         let remove = async {
-            let author = self.author(context, Some(wire::Author { who, why, at_ms: 0 }))?;
+            let author = self.replica.author(context, Some(wire::Author { who, why, at_ms: 0 }))?;
             let state = self.settled_state(context).await?;
             if let Some(key) = state.fleet().key_named(&name) {
                 self.change_worker_keys(context, FleetChange::RevokeKey(key.id, author)).await?;
@@ -136,7 +166,7 @@ impl Gateway {
             self.change_auth(context, &state, AuthChange::Revoke(key.id), author).await?;
             Ok(describe(key))
         };
-        self.measured(context, "RevokeKey", remove).await
+        self.requests.measured(context, "RevokeKey", remove).await
     }
 
     async fn store_key(
@@ -150,25 +180,26 @@ impl Gateway {
         if !request.pool.is_empty() {
             return Err(pools::key_pool_needs_worker_role().status(Code::InvalidArgument));
         }
-        let key = key_of(&request, self.parts.clock.wall_ms())?;
+        let key = key_of(&request, self.clock.wall_ms())?;
         let named = wire::Author { who: request.who, why: request.why, at_ms: 0 };
-        let author = self.author(context, Some(named))?;
+        let author = self.replica.author(context, Some(named))?;
         let state = self.settled_state(context).await?;
         self.change_auth(context, &state, AuthChange::Create(key.clone()), author).await?;
         // A retry returns the times of the first request.
-        let stored = self.view().state.auth().keys.get(&key.id).cloned();
+        let stored = self.replica.state().auth().keys.get(&key.id).cloned();
         Ok(describe(stored.as_deref().unwrap_or(&key)))
     }
 
     /// Returns the newest state, once it has the key that `auth.admin_key` configures. An earlier
     /// change would replace the configured policy, and so open the cluster.
     async fn settled_state(&self, context: &RequestContext) -> Result<State, Status> {
-        self.know_the_newest(context.deadline).await?;
-        let has_policy = self.authenticator().policy().is_configured;
+        self.replica.know_the_newest(context.deadline).await?;
+        let has_policy = self.authenticator.policy().is_configured;
         let is_settled = |state: &State| state.auth().is_configured || !has_policy;
-        self.wait_for_startup(|state| state.features() >= features::API_KEYS && is_settled(state))
+        self.replica
+            .wait_for_startup(|state| state.features() >= features::API_KEYS && is_settled(state))
             .await;
-        let state = self.view().state;
+        let state = self.replica.state();
         match is_settled(&state) {
             true => Ok(state),
             false => Err(unavailable(errors::admin_key_pending(features::API_KEYS), None)),
@@ -187,8 +218,8 @@ impl Gateway {
         let command = Command::ChangeAuth(Box::new(ChangeAuth { change, author }));
         validate::check(&command).map_err(|refusal| refused(&refusal))?;
         let what = "the change of the access policy";
-        let (index, _) = self.propose(command, context.deadline, what).await?;
-        self.show(index, what).await
+        let (index, _) = self.replica.propose(command, context.deadline, what).await?;
+        self.replica.show(index, what).await
     }
 }
 

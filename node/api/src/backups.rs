@@ -1,10 +1,15 @@
 //! Starts and awaits backups to object storage, and lists backups.
 
+use crate::RequestContext;
+use crate::gateway::Common;
 use crate::members::admin::RECORD_MAX;
 use crate::messages::errors;
-use crate::{Gateway, RequestContext};
-use atelier_ports::backups::StoredBackup;
+use crate::replica::Replica;
+use crate::requests::Requests;
+use atelier_ports::Clock;
+use atelier_ports::backups::{BackupService, BucketBackupService, StoredBackup};
 use atelier_proto::client::v1 as wire;
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -13,18 +18,38 @@ const BACKUP_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long it waits for a list: beyond the retries of a refused connection, which name the cause.
 const LIST_WAIT_MAX: Duration = Duration::from_secs(15);
 
-impl Gateway {
+/// Starts and lists backups.
+#[non_exhaustive]
+pub struct Backups {
+    replica: Arc<Replica>,
+    requests: Arc<Requests>,
+    clock: Arc<dyn Clock>,
+    directory_backups: Option<Arc<dyn BackupService>>,
+    bucket_backups: Option<Arc<dyn BucketBackupService>>,
+}
+
+impl Backups {
+    pub(crate) fn new(common: &Common) -> Backups {
+        Backups {
+            replica: common.replica.clone(),
+            requests: common.requests.clone(),
+            clock: common.parts.clock.clone(),
+            directory_backups: common.parts.backups.clone(),
+            bucket_backups: common.parts.bucket_backups.clone(),
+        }
+    }
+
     /// Backs up to object storage. Returns `None` if the backup continues beyond a few seconds.
     pub async fn back_up_to_storage(
         &self,
         context: &RequestContext,
         is_full: bool,
     ) -> Result<Option<wire::StoredBackup>, Status> {
-        let begun = self.parts.clock.now();
+        let begun = self.clock.now();
         let ticket = self.queue_backup(context, is_full).await?.ticket;
         loop {
             let backup = self.await_backup(context, ticket).await?.backup;
-            if backup.is_some() || self.parts.clock.now() >= begun + BACKUP_WAIT_MAX {
+            if backup.is_some() || self.clock.now() >= begun + BACKUP_WAIT_MAX {
                 return Ok(backup);
             }
         }
@@ -39,7 +64,7 @@ impl Gateway {
             tokio::select! {
                 biased;
                 listed = self.read_backups(context, in_storage) => listed,
-                () = self.parts.clock.sleep(LIST_WAIT_MAX) => {
+                () = self.clock.sleep(LIST_WAIT_MAX) => {
                     Err(failed("listing the backups timed out; run `atelier doctor`".to_owned()))
                 }
             }
@@ -53,15 +78,18 @@ impl Gateway {
         context: &RequestContext,
         is_full: bool,
     ) -> Result<wire::StartBackupReply, Status> {
-        let author = self.author(context, None)?;
-        let Some(backups) = &self.parts.bucket_backups else { return Ok(Default::default()) };
-        let act = format!("start a backup to object storage at node {}", self.raft_status().node);
+        let author = self.replica.author(context, None)?;
+        let Some(backups) = &self.bucket_backups else { return Ok(Default::default()) };
+        let act =
+            format!("start a backup to object storage at node {}", self.replica.raft_status().node);
         let start = async {
-            self.catch_up_briefly().await;
+            self.replica.catch_up_briefly().await;
             backups.start(is_full).map_err(failed)
         };
-        let start = self.recorded(act, (author, RECORD_MAX), start);
-        Ok(wire::StartBackupReply { ticket: self.measured(context, "StartBackup", start).await? })
+        let start = self.replica.recorded(act, (author, RECORD_MAX), start);
+        Ok(wire::StartBackupReply {
+            ticket: self.requests.measured(context, "StartBackup", start).await?,
+        })
     }
 
     /// Waits a few seconds for a queued backup.
@@ -71,12 +99,12 @@ impl Gateway {
         ticket: u64,
     ) -> Result<wire::WaitBackupReply, Status> {
         let wait = async {
-            let backups = self.parts.bucket_backups.as_ref();
+            let backups = self.bucket_backups.as_ref();
             let unknown = || failed("this node does not back up to object storage".to_owned());
             let backup = backups.ok_or_else(unknown)?.wait(ticket).await.map_err(failed)?;
             Ok(wire::WaitBackupReply { backup: backup.map(to_wire) })
         };
-        self.measured(context, "WaitBackup", wait).await
+        self.requests.measured(context, "WaitBackup", wait).await
     }
 
     /// Lists the backups in object storage, or in this node's directory.
@@ -86,7 +114,7 @@ impl Gateway {
         in_storage: bool,
     ) -> Result<wire::ListBackupsReply, Status> {
         let list = async {
-            let listed = match (in_storage, &self.parts.bucket_backups, &self.parts.backups) {
+            let listed = match (in_storage, &self.bucket_backups, &self.directory_backups) {
                 (true, Some(backups), _) => backups.list().await,
                 (false, _, Some(backups)) => backups.list().await,
                 _ => return Ok(wire::ListBackupsReply::default()),
@@ -94,7 +122,36 @@ impl Gateway {
             let backups = listed.map_err(failed)?.into_iter().map(to_wire).collect();
             Ok(wire::ListBackupsReply { configured: true, backups })
         };
-        self.measured(context, "ListBackups", list).await
+        self.requests.measured(context, "ListBackups", list).await
+    }
+
+    /// Backs up the cluster on this node.
+    pub(crate) async fn back_up(
+        &self,
+        context: &RequestContext,
+    ) -> Result<wire::BackUpReply, Status> {
+        let author = self.replica.author(context, None)?;
+        let operation = async {
+            let Some(backups) = &self.directory_backups else {
+                return Ok(wire::BackUpReply::default());
+            };
+            let node = self.replica.raft_status().node;
+            let act = format!("back the cluster up at node {node}");
+            let made = async {
+                self.replica.catch_up_briefly().await;
+                let made = backups.back_up().await;
+                made.map_err(|why| errors::backup_failed(why).status(Code::FailedPrecondition))
+            };
+            let made = self.replica.recorded(act, (author, RECORD_MAX), made).await?;
+            Ok(wire::BackUpReply {
+                place: made.place.display().to_string(),
+                log_index: made.log_index,
+                bytes: made.bytes,
+                pictures: made.pictures as u64,
+                missing: made.missing as u64,
+            })
+        };
+        self.requests.measured(context, "BackUp", operation).await
     }
 }
 

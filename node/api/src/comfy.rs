@@ -6,7 +6,7 @@
 //! ComfyUI's clients do not retry, so a read waits through an election instead of failing.
 
 pub(crate) mod cache;
-mod catalog;
+pub(crate) mod catalog;
 mod control;
 mod entries;
 mod events;
@@ -25,26 +25,30 @@ pub use events::{PromptEvent, PromptEvents};
 pub use files::StoredFile;
 pub use lists::{History, HistoryPage, Queue};
 
-use crate::{Gateway, RequestContext, tenant_for};
+use crate::admission::Admission;
+use crate::gateway::Common;
+use crate::input_images::Inputs;
+use crate::jobs::Jobs;
+use crate::pools::Pools;
+use crate::replica::Replica;
+use crate::requests::Requests;
+use crate::results::Results;
+use crate::{JobNotifier, RequestContext};
+use atelier_artifacts::Artifacts;
+use atelier_auth::Authenticator;
+use atelier_cluster::progress::ProgressFollower;
+use atelier_ports::Clock;
 use atelier_state::State;
 use atelier_state::lists::{PhaseKind, Selection};
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch as channel;
 use tonic::{Code, Status};
 
 const UNFINISHED: [PhaseKind; 2] = [PhaseKind::Queued, PhaseKind::Leased];
 const FINISHED: [PhaseKind; 3] = [PhaseKind::Succeeded, PhaseKind::Failed, PhaseKind::Cancelled];
 /// Between two attempts at a read that needs a leader or another node.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-
-/// What a node remembers for ComfyUI's clients.
-#[derive(Default)]
-pub(crate) struct Memory {
-    catalogs: catalog::Catalogs,
-    entries: entries::Entries,
-    delivered: replay::Delivered,
-    renamed: uploads::Renamed,
-    settled: settled::Settled,
-}
 
 /// The jobs that a request is about.
 #[derive(Clone)]
@@ -60,18 +64,69 @@ impl Scope {
     }
 }
 
-impl Gateway {
+/// Serves the operations of ComfyUI's API.
+#[non_exhaustive]
+pub struct Comfy {
+    replica: Arc<Replica>,
+    requests: Arc<Requests>,
+    results: Arc<Results>,
+    inputs: Arc<Inputs>,
+    jobs: Arc<Jobs>,
+    admission: Arc<Admission>,
+    pools: Arc<Pools>,
+    authenticator: Authenticator,
+    notifier: Arc<JobNotifier>,
+    progress: ProgressFollower,
+    artifacts: Arc<Artifacts>,
+    clock: Arc<dyn Clock>,
+    closing: channel::Receiver<bool>,
+    entries: entries::Entries,
+    delivered: replay::Delivered,
+    renamed: uploads::Renamed,
+    settled: settled::Settled,
+}
+
+impl Comfy {
+    pub(crate) fn new(
+        common: &Common,
+        results: &Arc<Results>,
+        inputs: &Arc<Inputs>,
+        jobs: &Arc<Jobs>,
+        admission: &Arc<Admission>,
+        pools: &Arc<Pools>,
+    ) -> Arc<Comfy> {
+        Arc::new(Comfy {
+            replica: common.replica.clone(),
+            requests: common.requests.clone(),
+            results: results.clone(),
+            inputs: inputs.clone(),
+            jobs: jobs.clone(),
+            admission: admission.clone(),
+            pools: pools.clone(),
+            authenticator: common.parts.authenticator.clone(),
+            notifier: common.parts.lookout.clone(),
+            progress: common.parts.progress.clone(),
+            artifacts: common.parts.artifacts.clone(),
+            clock: common.parts.clock.clone(),
+            closing: common.parts.closing.clone(),
+            entries: Default::default(),
+            delivered: Default::default(),
+            renamed: Default::default(),
+            settled: Default::default(),
+        })
+    }
+
     async fn scope(&self, context: &RequestContext, pool: &str) -> Result<Scope, Status> {
-        self.comfy.settled.start(self);
-        let pool = self.patiently(context, || self.comfy_pool(context, pool)).await?;
-        let (tenant, owner) = (tenant_of(context).to_owned(), prompt_id::Owner::of(context));
+        self.settled.start(self);
+        let pool = self.patiently(context, || self.pools.comfy_pool(context, pool)).await?;
+        let (tenant, owner) = (context.tenant_of("").to_owned(), prompt_id::Owner::of(context));
         Ok(Scope { pool, tenant, owner })
     }
 
     /// Returns a state that has everything which any node has reported before this call.
     async fn current_state(&self, context: &RequestContext) -> Result<State, Status> {
-        self.patiently(context, || self.freshen(context)).await?;
-        Ok(self.view().state)
+        self.patiently(context, || self.replica.freshen(context)).await?;
+        Ok(self.replica.state())
     }
 
     /// Repeats a read while it is UNAVAILABLE, until the request's deadline.
@@ -80,21 +135,21 @@ impl Gateway {
         context: &RequestContext,
         read: impl Fn() -> F,
     ) -> Result<T, Status> {
-        let mut deadline = self.parts.clock.sleep(context.deadline);
+        let mut deadline = self.clock.sleep(context.deadline);
         loop {
             let status = match read().await {
-                Err(status) if status.code() == Code::Unavailable && !self.is_closing() => status,
+                Err(status)
+                    if status.code() == Code::Unavailable && !self.requests.is_closing() =>
+                {
+                    status
+                }
                 result => return result,
             };
             tokio::select! {
                 biased;
                 () = &mut deadline => return Err(status),
-                () = self.parts.clock.sleep(RETRY_PAUSE) => {}
+                () = self.clock.sleep(RETRY_PAUSE) => {}
             }
         }
     }
-}
-
-fn tenant_of(context: &RequestContext) -> &str {
-    tenant_for(&context.principal.identity, context.tenant.as_deref().unwrap_or_default())
 }

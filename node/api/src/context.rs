@@ -1,6 +1,7 @@
 //! The caller and the options of one request, independent of its transport.
 
 use crate::limits::fair_semaphore::{CALLER, caller};
+use crate::{or_default, tenant_for};
 use atelier_auth::Identity;
 use std::time::Duration;
 
@@ -83,6 +84,12 @@ impl RequestContext {
     /// Sets the deadline from the client's timeout.
     pub fn with_timeout(self, timeout: Duration) -> RequestContext {
         RequestContext { deadline: deadline_within(timeout), ..self }
+    }
+
+    /// Returns the tenant of the caller's new job or file. `named` is the request's, or empty.
+    pub(crate) fn tenant_of<'a>(&'a self, named: &'a str) -> &'a str {
+        let named = or_default(named, self.tenant.as_deref().unwrap_or_default());
+        tenant_for(&self.principal.identity, named)
     }
 
     /// Returns the context for the jobs of a batch, which each have their own key and trace.

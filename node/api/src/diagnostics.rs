@@ -16,18 +16,26 @@ pub(crate) mod webhooks;
 pub(crate) use shared::SharedExamination;
 pub use shared_config::SharedConfig;
 
-use super::Gateway;
 use crate::RequestContext;
+use crate::auth::Access;
+use crate::gateway::Common;
+use crate::inventory::Inventory;
 use crate::members::status::small_digest;
+use crate::replica::Replica;
+use crate::requests::Requests;
+use crate::usage::Usage;
+use atelier_artifacts::Artifacts;
+use atelier_auth::Authenticator;
 use atelier_cluster::cluster_time::APART_MAX;
 use atelier_engine::model_files::check::{Difference, Look, ModelCheck};
 use atelier_engine::port::{Engine, EngineInfo, EngineState};
 use atelier_health::{Message, cpu_fallback, failure, node as rules, passed, text, warning};
 use atelier_net::tls::Tls;
+use atelier_ports::archive::ArchiveService;
+use atelier_ports::backups::{BackupService, BucketBackupService};
 use atelier_ports::lineage::base_of;
 use atelier_ports::mount::Mount;
-use atelier_ports::tasks;
-use atelier_ports::{Clock, Purpose, RaftStatus};
+use atelier_ports::{Clock, Purpose, RaftStatus, tasks};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1 as peer_wire;
 use atelier_state::{NodeId, State};
@@ -77,12 +85,53 @@ pub(crate) struct Mounts {
     model: Mount,
 }
 
-impl Gateway {
-    /// Sets the configuration key `primary_region`, which the diagnostics check for a typing error.
-    #[must_use]
-    pub fn with_configured_primary(mut self, region: &str) -> Gateway {
-        region.clone_into(&mut self.configured_primary);
-        self
+/// Runs the checks of `atelier doctor`.
+#[non_exhaustive]
+pub struct Diagnostics {
+    replica: Arc<Replica>,
+    requests: Arc<Requests>,
+    access: Arc<Access>,
+    usage: Arc<Usage>,
+    inventory: Arc<Inventory>,
+    authenticator: Authenticator,
+    artifacts: Arc<Artifacts>,
+    store: Option<Arc<atelier_artifacts::models::Models>>,
+    clock: Arc<dyn Clock>,
+    examined: Examined,
+    directory_backups: Option<Arc<dyn BackupService>>,
+    bucket_backups: Option<Arc<dyn BucketBackupService>>,
+    archiver: Option<Arc<dyn ArchiveService>>,
+    mounts: Mounts,
+    examination: SharedExamination,
+    /// The configuration key `primary_region`; empty for none.
+    pub(crate) configured_primary: String,
+}
+
+impl Diagnostics {
+    pub(crate) fn new(
+        common: &Common,
+        access: &Arc<Access>,
+        usage: &Arc<Usage>,
+        inventory: &Arc<Inventory>,
+    ) -> Diagnostics {
+        Diagnostics {
+            replica: common.replica.clone(),
+            requests: common.requests.clone(),
+            access: access.clone(),
+            usage: usage.clone(),
+            inventory: inventory.clone(),
+            authenticator: common.parts.authenticator.clone(),
+            artifacts: common.parts.artifacts.clone(),
+            store: common.parts.models.clone(),
+            clock: common.parts.clock.clone(),
+            examined: common.parts.examined.clone(),
+            directory_backups: common.parts.backups.clone(),
+            bucket_backups: common.parts.bucket_backups.clone(),
+            archiver: common.parts.archive.clone(),
+            mounts: Default::default(),
+            examination: Default::default(),
+            configured_primary: Default::default(),
+        }
     }
 
     /// Runs the diagnostics of this node, or of the member that the request names.
@@ -91,37 +140,25 @@ impl Gateway {
         context: &RequestContext,
         wire::ExamineRequest { node }: wire::ExamineRequest,
     ) -> Result<wire::ExamineReply, Status> {
-        self.measured(context, "Examine", async {
-            if node == 0 || node == self.raft_status().node.0 {
+        let operation = async {
+            if node == 0 || node == self.replica.raft_status().node.0 {
                 return Ok(self.examine_self().await);
             }
             self.relay_examination(NodeId(node)).await
-        })
-        .await
-    }
-
-    pub(crate) async fn within<T>(
-        &self,
-        limit: Duration,
-        work: impl Future<Output = T>,
-    ) -> Option<T> {
-        tokio::select! {
-            biased;
-            done = work => Some(done),
-            () = self.parts.clock.sleep(limit) => None,
-        }
+        };
+        self.requests.measured(context, "Examine", operation).await
     }
 
     /// Examines this node, or joins the examination that is running.
-    pub(super) async fn examine_self(&self) -> wire::ExamineReply {
+    pub(crate) async fn examine_self(&self) -> wire::ExamineReply {
         let reply = self.examination.join(Box::pin(self.run_checks())).await;
-        wire::ExamineReply { wall_ms: self.parts.clock.own_wall_ms(), ..reply }
+        wire::ExamineReply { wall_ms: self.clock.own_wall_ms(), ..reply }
     }
 
     /// Looks at everything, the others side by side.
     async fn run_checks(&self) -> wire::ExamineReply {
-        let status = self.raft_status();
-        let engine = self.parts.examined.engine.as_ref();
+        let status = self.replica.raft_status();
+        let engine = self.examined.engine.as_ref();
         let engines = engine.map_or_else(Vec::new, |engine| engine.engines());
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
         let ways = join_all(others.map(|(node, address)| self.way_to(&status, *node, address)));
@@ -130,11 +167,11 @@ impl Gateway {
         let (disk, backups, (model, model_files), ways, config) =
             tokio::join!(disk, backups, model, ways, config);
         let mut findings = [vec![part_in_raft(&status)], disk].concat();
-        let usage = self.parts.artifacts.usage();
+        let usage = self.artifacts.usage();
         findings.extend(usage.map(|it| rules::image_store(it.bytes, it.bytes_max, it.is_full)));
         findings.extend(self.check_certificates(&status).into_iter().chain(backups));
-        let (state, now_ms) = (self.view().state, self.parts.clock.wall_ms());
-        findings.extend(archive::check(&state, self.parts.archive.as_deref(), now_ms));
+        let (state, now_ms) = (self.replica.state(), self.clock.wall_ms());
+        findings.extend(archive::check(&state, self.archiver.as_deref(), now_ms));
         findings.extend(webhooks::check(&state, now_ms).filter(|_| status.is_leader));
         findings.push(drawing(&engines));
         match engine.and_then(|engine| engine.cpu_fallback()) {
@@ -145,7 +182,7 @@ impl Gateway {
         findings.extend(versions::check(&state, &status, now_ms));
         findings.extend(configured_primary(&state, &self.configured_primary));
         findings.extend(ways.into_iter().chain(config));
-        let view = self.view();
+        let view = self.replica.view();
         let state_digest = small_digest(&view.state).await.unwrap_or_default();
         wire::ExamineReply {
             node: status.node.0,
@@ -154,15 +191,15 @@ impl Gateway {
             model_files,
             applied_index: view.applied.0,
             state_digest,
-            exposed: self.parts.examined.is_exposed,
-            tls: self.has_tls(),
+            exposed: self.examined.is_exposed,
+            tls: self.examined.tls.is_some(),
             ..Default::default()
         }
     }
 
     async fn check_disk(&self) -> Vec<wire::Finding> {
-        let Some(data) = self.parts.examined.data.clone() else { return Vec::new() };
-        let (clock, mount) = (Arc::clone(&self.parts.clock), self.mounts.data.clone());
+        let Some(data) = self.examined.data.clone() else { return Vec::new() };
+        let (clock, mount) = (Arc::clone(&self.clock), self.mounts.data.clone());
         let check = move || {
             let both = move |data: &Path| Ok(vec![fsync(data, clock.as_ref()), space(data)]);
             mount.run(&data, FSYNCS_MAX, both).unwrap_or_else(|_| {
@@ -174,7 +211,7 @@ impl Gateway {
             })
         };
         let mut findings = tasks::blocking(check).await.unwrap_or_default();
-        if self.parts.artifacts.is_at_reserve() {
+        if self.artifacts.is_at_reserve() {
             findings.push(failure(
                 text::check_disk(),
                 text::disk_at_reserve(),
@@ -185,8 +222,8 @@ impl Gateway {
     }
 
     fn check_certificates(&self, status: &RaftStatus) -> Vec<wire::Finding> {
-        let Some(tls) = &self.parts.examined.tls else { return Vec::new() };
-        let now_s = i64::try_from(self.parts.clock.own_wall_ms() / 1_000).unwrap_or(i64::MAX);
+        let Some(tls) = &self.examined.tls else { return Vec::new() };
+        let now_s = i64::try_from(self.clock.own_wall_ms() / 1_000).unwrap_or(i64::MAX);
         let mut findings = Vec::from_iter(
             tls.endings()
                 .iter()
@@ -211,7 +248,7 @@ impl Gateway {
             let (finding, whole) = self.model(info.clone()).await;
             (findings, count) = (vec![finding], u32::try_from(whole).unwrap_or(u32::MAX));
         }
-        let hung = self.mounts.model.hung().or_else(|| self.parts.models.as_ref()?.hung_path());
+        let hung = self.mounts.model.hung().or_else(|| self.store.as_ref()?.hung_path());
         match hung.map(|path| text::path_hangs(path.display())) {
             Some(found) => (vec![failure(text::check_model(), found, text::fix_mount())], 0),
             None => (findings, count),
@@ -223,8 +260,8 @@ impl Gateway {
         let mut looked = self.look(&info).await;
         if let Ok(Look::Reading { .. }) = looked {
             tokio::select! {
-                () = self.parts.examined.model.idle() => {}
-                () = self.parts.clock.sleep(READ_MAX) => {}
+                () = self.examined.model.idle() => {}
+                () = self.clock.sleep(READ_MAX) => {}
             }
             looked = self.look(&info).await;
         }
@@ -236,7 +273,7 @@ impl Gateway {
         if info.files.files.is_empty() {
             return Ok(Look::Same);
         }
-        let (check, files) = (Arc::clone(&self.parts.examined.model), Arc::clone(&info.files));
+        let (check, files) = (Arc::clone(&self.examined.model), Arc::clone(&info.files));
         let (mount, directory) = (self.mounts.model.clone(), files.directory.clone());
         let look = move || mount.run(&directory, FILE_SYSTEM_MAX, move |_| check.look(&files));
         let looked = tasks::blocking(look).await;
@@ -244,18 +281,19 @@ impl Gateway {
     }
 
     async fn certificate_rejected(&self, address: &str) -> Option<String> {
-        self.within(GREET_MAX, self.parts.examined.tls.as_ref()?.rejects(address)).await?
+        self.clock.timeout(GREET_MAX, self.examined.tls.as_ref()?.rejects(address)).await?
     }
 
     /// Asks another member who it is: shows the way there, its name, and its clock.
     async fn way_to(&self, status: &RaftStatus, node: NodeId, address: &str) -> wire::Finding {
         let check = || text::check_connection(node);
         let fail = |found, fix| failure(check(), found, fix);
-        let mut peer = match self.parts.leader.lines.peer(address, Purpose::Control) {
+        let mut peer = match self.replica.leader.lines.peer(address, Purpose::Control) {
             Ok(peer) => peer,
             Err(error) => return fail(text::peer_address_invalid(error), text::fix_advertise()),
         };
-        let request = || peer_wire::GreetRequest { cluster: self.cluster(), node: status.node.0 };
+        let request =
+            || peer_wire::GreetRequest { cluster: self.replica.cluster(), node: status.node.0 };
         let timed = |message| {
             let mut request = Request::new(message);
             request.set_timeout(GREET_MAX);
@@ -266,9 +304,9 @@ impl Gateway {
             let (found, fix) = unreachable(address, &error);
             return fail(found, fix);
         }
-        let start = self.parts.clock.now();
+        let start = self.clock.now();
         let greeted = peer.greet(timed(request())).await;
-        let round_trip = self.parts.clock.now().saturating_sub(start);
+        let round_trip = self.clock.now().saturating_sub(start);
         let greeted = match greeted {
             Ok(greeted) => greeted.into_inner(),
             Err(error) => {
@@ -278,7 +316,7 @@ impl Gateway {
                 );
             }
         };
-        let (newcomer, is_ours) = (greeted.node, greeted.cluster == self.cluster());
+        let (newcomer, is_ours) = (greeted.node, greeted.cluster == self.replica.cluster());
         if newcomer != node.0 && is_ours && is_at(status, NodeId(newcomer), address) {
             let fix = match status.voters.contains(&node) {
                 true => text::fix_replace_member(node, newcomer),
@@ -292,11 +330,11 @@ impl Gateway {
                 greeted.node,
                 greeted.cluster.escape_debug(),
                 node,
-                self.cluster(),
+                self.replica.cluster(),
             );
             // An emptied directory knows the cluster's first name alone.
-            let was_left_behind =
-                greeted.node == node.0 && base_of(&greeted.cluster) == base_of(&self.cluster());
+            let was_left_behind = greeted.node == node.0
+                && base_of(&greeted.cluster) == base_of(&self.replica.cluster());
             let fix = match was_left_behind {
                 true => text::fix_rejoin(),
                 false => text::fix_wrong_process(),
@@ -304,7 +342,7 @@ impl Gateway {
             return fail(found, fix);
         }
         let half_ms = u64::try_from(round_trip.as_millis() / 2).unwrap_or(u64::MAX);
-        let skew = self.parts.clock.own_wall_ms().saturating_sub(half_ms).abs_diff(greeted.wall_ms);
+        let skew = self.clock.own_wall_ms().saturating_sub(half_ms).abs_diff(greeted.wall_ms);
         if let Some(why) = self.certificate_rejected(address).await {
             return fail(text::peer_certificate_rejected(why), text::fix_peer_certificate());
         }

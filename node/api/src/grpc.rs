@@ -36,8 +36,9 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::SubmitRequest>,
     ) -> Result<Response<wire::SubmitReply>, Status> {
-        let accepted = self.submit_job(&self.context_of(&request), request.into_inner()).await?;
-        self.asked_alone(&accepted);
+        let accepted =
+            self.submissions.submit_job(&self.context_of(&request), request.into_inner()).await?;
+        self.jobs.asked_alone(&accepted);
         Ok(Response::new(accepted))
     }
 
@@ -46,7 +47,10 @@ impl Atelier for Gateway {
         request: Request<wire::WatchRequest>,
     ) -> Result<Response<JobEvents>, Status> {
         let context = self.context_of(&request);
-        self.watch_job(&context, request.get_ref(), WatchUntil::Leaving).await.map(Response::new)
+        self.jobs
+            .watch_job(&context, request.get_ref(), WatchUntil::Leaving)
+            .await
+            .map(Response::new)
     }
 
     async fn r#await(
@@ -54,14 +58,15 @@ impl Atelier for Gateway {
         request: Request<Streaming<wire::AwaitRequest>>,
     ) -> Result<Response<Self::AwaitStream>, Status> {
         let context = self.context_of(&request);
-        self.await_jobs(&context, request.into_inner().boxed()).await.map(Response::new)
+        self.jobs.await_jobs(&context, request.into_inner().boxed()).await.map(Response::new)
     }
 
     async fn get_job(
         &self,
         request: Request<wire::GetJobRequest>,
     ) -> Result<Response<wire::Job>, Status> {
-        self.read_job(&self.context_of(&request), &request.get_ref().job_id)
+        self.jobs
+            .read_job(&self.context_of(&request), &request.get_ref().job_id)
             .await
             .map(Response::new)
     }
@@ -70,14 +75,16 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::ListJobsRequest>,
     ) -> Result<Response<wire::ListJobsReply>, Status> {
-        Ok(self.respond(self.read_jobs(&self.context_of(&request), request.into_inner()).await?))
+        Ok(self
+            .respond(self.jobs.read_jobs(&self.context_of(&request), request.into_inner()).await?))
     }
 
     async fn cancel_job(
         &self,
         request: Request<wire::CancelJobRequest>,
     ) -> Result<Response<wire::Job>, Status> {
-        self.cancel(&self.context_of(&request), &request.get_ref().job_id, CancelCause::Requested)
+        self.jobs
+            .cancel(&self.context_of(&request), &request.get_ref().job_id, CancelCause::Requested)
             .await
             .map(Response::new)
     }
@@ -86,7 +93,8 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::GetArtifactRequest>,
     ) -> Result<Response<Self::GetArtifactStream>, Status> {
-        self.get_artifact(&self.context_of(&request), &request.get_ref().digest)
+        self.results
+            .get_artifact(&self.context_of(&request), &request.get_ref().digest)
             .await
             .map(Response::new)
     }
@@ -96,14 +104,15 @@ impl Atelier for Gateway {
         request: Request<Streaming<wire::ArtifactChunk>>,
     ) -> Result<Response<wire::Artifact>, Status> {
         let context = self.context_of(&request);
-        self.put_artifact(&context, request.into_inner()).await.map(Response::new)
+        self.inputs.put_artifact(&context, request.into_inner()).await.map(Response::new)
     }
 
     async fn status(
         &self,
         request: Request<wire::StatusRequest>,
     ) -> Result<Response<wire::StatusReply>, Status> {
-        self.read_status_of(&self.context_of(&request), roster_of(&request))
+        self.members
+            .read_status_of(&self.context_of(&request), roster_of(&request))
             .await
             .map(Response::new)
     }
@@ -112,21 +121,28 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::ListMembersRequest>,
     ) -> Result<Response<wire::ListMembersReply>, Status> {
-        self.list_members(&self.context_of(&request), roster_of(&request)).await.map(Response::new)
+        self.members
+            .list_members(&self.context_of(&request), roster_of(&request))
+            .await
+            .map(Response::new)
     }
 
     async fn add_member(
         &self,
         request: Request<wire::AddMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        self.add_member(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.members
+            .add_member(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn promote_member(
         &self,
         request: Request<wire::PromoteMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        self.promote_member(&self.context_of(&request), request.into_inner())
+        self.members
+            .promote_member(&self.context_of(&request), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -135,7 +151,7 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::RemoveMemberRequest>,
     ) -> Result<Response<wire::RemoveMemberReply>, Status> {
-        self.remove_member(&self.context_of(&request), request.into_inner()).await?;
+        self.members.remove_member(&self.context_of(&request), request.into_inner()).await?;
         Ok(Response::new(wire::RemoveMemberReply {}))
     }
 
@@ -143,42 +159,54 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::SubmitBatchRequest>,
     ) -> Result<Response<wire::SubmitBatchReply>, Status> {
-        self.submit_batch(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.submissions
+            .submit_batch(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn retry_job(
         &self,
         request: Request<wire::RetryJobRequest>,
     ) -> Result<Response<wire::SubmitReply>, Status> {
-        self.retry(&self.context_of(&request), &request.get_ref().job_id).await.map(Response::new)
+        self.submissions
+            .retry(&self.context_of(&request), &request.get_ref().job_id)
+            .await
+            .map(Response::new)
     }
 
     async fn keep_job(
         &self,
         request: Request<wire::KeepJobRequest>,
     ) -> Result<Response<wire::Job>, Status> {
-        self.set_keep(&self.context_of(&request), request.get_ref()).await.map(Response::new)
+        self.archive
+            .set_keep(&self.context_of(&request), request.get_ref())
+            .await
+            .map(Response::new)
     }
 
     async fn purge_jobs(
         &self,
         request: Request<wire::PurgeJobsRequest>,
     ) -> Result<Response<wire::PurgeJobsReply>, Status> {
-        self.purge_jobs(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.jobs
+            .purge_jobs(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn queue_stats(
         &self,
         request: Request<wire::QueueStatsRequest>,
     ) -> Result<Response<wire::QueueStatsReply>, Status> {
-        self.read_queue(&self.context_of(&request)).await.map(Response::new)
+        self.jobs.read_queue(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn get_settings(
         &self,
         request: Request<wire::GetSettingsRequest>,
     ) -> Result<Response<wire::SettingsReply>, Status> {
-        self.read_settings(&self.context_of(&request)).await.map(Response::new)
+        self.settings.read_settings(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn set_settings(
@@ -190,21 +218,22 @@ impl Atelier for Gateway {
         if !lists.is_empty() || changes.iter().any(|change| change.key != QUEUE_PAUSED) {
             context.require(Permission::Admin)?;
         }
-        self.change_settings(&context, request.into_inner()).await.map(Response::new)
+        self.settings.change_settings(&context, request.into_inner()).await.map(Response::new)
     }
 
     async fn settings_history(
         &self,
         request: Request<wire::SettingsHistoryRequest>,
     ) -> Result<Response<wire::SettingsHistoryReply>, Status> {
-        Ok(self.respond(self.read_settings_history(&self.context_of(&request)).await?))
+        Ok(self.respond(self.settings.read_settings_history(&self.context_of(&request)).await?))
     }
 
     async fn demote_member(
         &self,
         request: Request<wire::DemoteMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        self.demote_member(&self.context_of(&request), request.into_inner())
+        self.members
+            .demote_member(&self.context_of(&request), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -213,7 +242,8 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::ReplaceMemberRequest>,
     ) -> Result<Response<wire::Member>, Status> {
-        self.replace_member(&self.context_of(&request), request.into_inner())
+        self.members
+            .replace_member(&self.context_of(&request), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -226,14 +256,15 @@ impl Atelier for Gateway {
         if !request.labels_set.is_empty() || !request.labels_removed.is_empty() {
             context.require(Permission::Admin)?;
         }
-        self.change_member(&context, request).await.map(Response::new)
+        self.members.change_member(&context, request).await.map(Response::new)
     }
 
     async fn transfer_leader(
         &self,
         request: Request<wire::TransferLeaderRequest>,
     ) -> Result<Response<wire::TransferLeaderReply>, Status> {
-        self.transfer_leadership(&self.context_of(&request), request.get_ref().node, None)
+        self.members
+            .transfer_leadership(&self.context_of(&request), request.get_ref().node, None)
             .await
             .map(Response::new)
     }
@@ -242,28 +273,29 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::TakeSnapshotRequest>,
     ) -> Result<Response<wire::TakeSnapshotReply>, Status> {
-        self.take_snapshot(&self.context_of(&request)).await.map(Response::new)
+        self.members.take_snapshot(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn back_up(
         &self,
         request: Request<wire::BackUpRequest>,
     ) -> Result<Response<wire::BackUpReply>, Status> {
-        self.back_up(&self.context_of(&request)).await.map(Response::new)
+        self.backups.back_up(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn place_mark(
         &self,
         request: Request<wire::PlaceMarkRequest>,
     ) -> Result<Response<wire::PlaceMarkReply>, Status> {
-        self.place_mark(&self.context_of(&request)).await.map(Response::new)
+        self.members.place_mark(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn digest_at(
         &self,
         request: Request<wire::DigestAtRequest>,
     ) -> Result<Response<wire::DigestAtReply>, Status> {
-        self.digest_at(&self.context_of(&request), request.get_ref().log_index)
+        self.members
+            .digest_at(&self.context_of(&request), request.get_ref().log_index)
             .await
             .map(Response::new)
     }
@@ -273,7 +305,9 @@ impl Atelier for Gateway {
         request: Request<wire::TrailRequest>,
     ) -> Result<Response<wire::TrailReply>, Status> {
         Ok(self.respond(
-            self.read_audit_log(&self.context_of(&request), request.get_ref().limit).await?,
+            self.settings
+                .read_audit_log(&self.context_of(&request), request.get_ref().limit)
+                .await?,
         ))
     }
 
@@ -281,14 +315,17 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::ExamineRequest>,
     ) -> Result<Response<wire::ExamineReply>, Status> {
-        self.examine(&self.context_of(&request), *request.get_ref()).await.map(Response::new)
+        self.diagnostics
+            .examine(&self.context_of(&request), *request.get_ref())
+            .await
+            .map(Response::new)
     }
 }
 
 impl Gateway {
     /// Wraps a list so that it counts against the response budget until the client has read it.
     fn respond<T>(&self, listed: Listed<T>) -> Response<T> {
-        kept(listed.list, listed.share, self.reading.clone(), self.parts.clock.clone())
+        kept(listed.list, listed.share, self.requests.reading.clone(), self.parts.clock.clone())
     }
 
     fn context_of<T>(&self, request: &Request<T>) -> RequestContext {

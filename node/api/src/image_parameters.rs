@@ -7,7 +7,7 @@
 //! ```
 
 mod comfyui;
-mod import;
+pub(crate) mod import;
 #[cfg(test)]
 mod invariants;
 mod other_tools;

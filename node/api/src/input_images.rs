@@ -4,67 +4,46 @@
 //! input image or as a mask. The log holds only digests. `atelier_imaging` handles the pixels.
 
 mod canvas;
+pub(crate) mod edges;
 mod fit;
 mod notices;
 mod renew;
 mod store;
+mod workflow_inputs;
 
-pub(crate) use renew::SentUploads;
-pub(crate) use store::Uploader;
-
-use super::error::{internal, unavailable};
-use super::limits::fair_semaphore::{Share, Shares, caller};
-use super::{Gateway, RequestContext, tenant_for};
+use crate::gateway::Common;
 use crate::messages::{Message, errors};
-use atelier_artifacts::ARTIFACT_BYTES_MAX;
+use crate::models::Models;
+use crate::replica::Replica;
+use crate::requests::Requests;
+pub use crate::requests::turns::Turn;
+use crate::results::Results;
+use crate::{RequestContext, tenant_for};
+use atelier_artifacts::{ARTIFACT_BYTES_MAX, Artifacts};
 use atelier_imaging::{self as imaging, INPUT_PIXELS_MAX, INPUT_SIDE_MAX, INPUT_SIDE_MIN, label};
-use atelier_ports::tasks;
+use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
 use image::RgbImage;
+use renew::SentUploads;
+use std::sync::Arc;
 use std::time::Duration;
+pub(crate) use store::Uploader;
 use tonic::{Code, Status};
 
 /// Bytes of an uploaded file; a longer one is refused.
 const PICTURE_BYTES_MAX: usize = ARTIFACT_BYTES_MAX;
 /// Bytes of an upload that is stored whole. It reaches an engine in one frame with two more images.
 const WHOLE_BYTES_MAX: usize = 48_000_000;
-/// Pictures that are taken at the same time; others wait, so that memory has a bound whatever is sent.
-const AT_ONCE_MAX: usize = 4;
-/// Those of one caller: the largest take seconds, for which another caller should not wait.
-const AT_ONCE_OF_ONE: usize = 3;
-/// For a turn, or for hands; then the call is refused with Retry-After.
-const TURN_MAX: Duration = Duration::from_secs(30);
 /// For the next piece of a picture that comes in pieces; then the call is refused.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-
-/// What pictures are taken under.
-pub(crate) struct Turns {
-    turns: Shares,
-    /// For pictures that are decoded and encoded; others wait for theirs, however short the bodies are that they came in.
-    hands: Shares,
-    /// The same for those that are kept here: who sends many holds up nobody who reads one.
-    writers: Shares,
-}
-
-/// A turn: leave to hold the bytes of one picture.
-pub struct Turn {
-    _permit: Share,
-}
-
-impl Default for Turns {
-    fn default() -> Turns {
-        let [turns, hands, writers] = [(); 3].map(|()| Shares::new(AT_ONCE_MAX, AT_ONCE_OF_ONE));
-        Turns { turns, hands, writers }
-    }
-}
 
 /// Why bytes are no picture to begin from; the text is for whoever sent them.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{0}")]
-pub struct Unreadable(Message);
+pub struct Unreadable(pub(crate) Message);
 
 impl From<imaging::Error> for Unreadable {
     fn from(error: imaging::Error) -> Unreadable {
@@ -85,7 +64,35 @@ impl From<imaging::Error> for Unreadable {
     }
 }
 
-impl Gateway {
+/// Stores and converts the images and files that jobs start from.
+#[non_exhaustive]
+pub struct Inputs {
+    replica: Arc<Replica>,
+    requests: Arc<Requests>,
+    results: Arc<Results>,
+    models: Arc<Models>,
+    artifacts: Arc<Artifacts>,
+    clock: Arc<dyn Clock>,
+    sent_uploads: SentUploads,
+}
+
+impl Inputs {
+    pub(crate) fn new(
+        common: &Common,
+        results: &Arc<Results>,
+        models: &Arc<Models>,
+    ) -> Arc<Inputs> {
+        Arc::new(Inputs {
+            replica: common.replica.clone(),
+            requests: common.requests.clone(),
+            results: results.clone(),
+            models: models.clone(),
+            artifacts: common.parts.artifacts.clone(),
+            clock: common.parts.clock.clone(),
+            sent_uploads: Default::default(),
+        })
+    }
+
     /// Stores an input image at up to 4,096 pixels a side, and returns it with its width and
     /// height. The transport records the metrics.
     pub async fn store_image(
@@ -96,7 +103,7 @@ impl Gateway {
         context.run(Box::pin(self.put_picture(context, bytes, false))).await
     }
 
-    /// As [`Gateway::store_image`], for an image that a job may need at its own size.
+    /// As [`Inputs::store_image`], for an image that a job may need at its own size.
     pub async fn store_whole_image(
         &self,
         context: &RequestContext,
@@ -105,82 +112,27 @@ impl Gateway {
         context.run(Box::pin(self.put_picture(context, bytes, true))).await
     }
 
-    /// Waits for a turn.
-    ///
-    /// # Errors
-    /// UNAVAILABLE where others take long.
-    pub async fn turn(&self) -> Result<Turn, Status> {
-        let permit = self.in_time(&self.turns.turns).await?;
-        Ok(Turn { _permit: permit })
-    }
-
-    /// Runs what reads pictures that were sent, beside the runtime.
-    ///
-    /// # Errors
-    /// INVALID_ARGUMENT for what is no picture; UNAVAILABLE where others take long.
-    pub async fn beside<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> Result<T, Unreadable> + Send + 'static,
-    ) -> Result<T, Status> {
-        self.by(&self.turns.hands, work).await
-    }
-
-    /// Runs what writes a kept picture in another format, beside the runtime.
-    ///
-    /// # Errors
-    /// As [`Gateway::beside`].
-    pub async fn rewritten(
-        &self,
-        work: impl FnOnce() -> Result<Bytes, Unreadable> + Send + 'static,
-    ) -> Result<Bytes, Status> {
-        self.by(&self.turns.writers, work).await
-    }
-
     /// Returns an image as a JPEG in which no side exceeds `side_max`.
     ///
     /// # Errors
-    /// As [`Gateway::rewritten`].
+    /// As [`Requests::rewritten`](crate::services::Requests::rewritten).
     pub async fn thumbnail(&self, image: Bytes, side_max: u32) -> Result<Bytes, Status> {
         const QUALITY: u8 = 85;
-        self.rewritten(move || {
-            let small = imaging::thumbnail(read(&image)?, side_max);
-            Ok(label::carry(&image, imaging::to_jpeg(&small, QUALITY, None)))
-        })
-        .await
+        self.requests
+            .rewritten(move || {
+                let small = imaging::thumbnail(read(&image)?, side_max);
+                Ok(label::carry(&image, imaging::to_jpeg(&small, QUALITY, None)))
+            })
+            .await
     }
 
     /// Converts a JPEG or a WebP to a PNG.
     ///
     /// # Errors
-    /// As [`Gateway::rewritten`].
+    /// As [`Requests::rewritten`](crate::services::Requests::rewritten).
     pub async fn as_png(&self, image: Bytes) -> Result<Bytes, Status> {
         let work = move || Ok(label::carry(&image, imaging::normalize(&image, usize::MAX, None)?));
-        self.rewritten(work).await
-    }
-
-    async fn by<T: Send + 'static>(
-        &self,
-        hands: &Shares,
-        work: impl FnOnce() -> Result<T, Unreadable> + Send + 'static,
-    ) -> Result<T, Status> {
-        let hand = self.in_time(hands).await?;
-        // Work that was begun goes on when its caller leaves, and so has the permit.
-        let work = move || {
-            let _hand = hand;
-            work()
-        };
-        let done = tasks::blocking(work).await;
-        let done = done.map_err(|error| internal(format!("reading an image: {error}")))?;
-        done.map_err(|unreadable| unreadable.0.status(Code::InvalidArgument))
-    }
-
-    async fn in_time(&self, among: &Shares) -> Result<Share, Status> {
-        tokio::select! {
-            share = among.of(&caller()).wait() => Ok(share),
-            () = self.parts.clock.sleep(TURN_MAX) => {
-                Err(unavailable(errors::image_workers_busy(AT_ONCE_MAX, AT_ONCE_OF_ONE), None))
-            }
-        }
+        self.requests.rewritten(work).await
     }
 
     /// Stores an input image that arrives in chunks.
@@ -189,14 +141,14 @@ impl Gateway {
         context: &RequestContext,
         chunks: impl Stream<Item = Result<wire::ArtifactChunk, Status>> + Unpin,
     ) -> Result<wire::Artifact, Status> {
-        self.measured(context, "PutArtifact", async {
+        let operation = async {
             let data = chunks.map(|chunk| chunk.map(|chunk| chunk.data));
             let bytes = self.gather(data, errors::image_too_large).await?;
             // Only now: who sends slowly must not hold up others who begin from a picture.
-            let _turn = self.turn().await?;
+            let _turn = self.requests.turn().await?;
             Ok(self.put_picture(context, bytes, true).await?.0)
-        })
-        .await
+        };
+        self.requests.measured(context, "PutArtifact", operation).await
     }
 
     /// Joins the chunks of an upload, and drops their stream so that nobody gives way for it.
@@ -210,7 +162,7 @@ impl Gateway {
             let chunk = tokio::select! {
                 biased;
                 chunk = chunks.next() => chunk,
-                () = self.parts.clock.sleep(SILENCE_MAX) => {
+                () = self.clock.sleep(SILENCE_MAX) => {
                     let text = errors::image_upload_timeout(SILENCE_MAX.as_secs(), bytes.len());
                     return Err(text.status(Code::DeadlineExceeded));
                 }
@@ -227,7 +179,7 @@ impl Gateway {
     ///
     /// # Errors
     /// INVALID_ARGUMENT for what is no picture; UNAVAILABLE where this machine cannot keep it.
-    pub(super) async fn put_picture(
+    async fn put_picture(
         &self,
         context: &RequestContext,
         bytes: Bytes,
@@ -241,7 +193,7 @@ impl Gateway {
             };
             Ok((imaging::header(&png)?.size, png))
         };
-        let (size, png) = self.beside(normalized).await?;
+        let (size, png) = self.requests.beside(normalized).await?;
         let named = context.tenant.as_deref().unwrap_or_default();
         let tenant = tenant_for(&context.principal.identity, named);
         let stored = self.keep(&Uploader::of(tenant), png).await?;
@@ -253,7 +205,7 @@ impl Gateway {
     ///
     /// None where there is no preview, or one that is too small to be enlarged.
     pub async fn put_preview(&self, preview: Bytes, size: (u32, u32)) -> Option<Digest> {
-        let settings = self.view().state.settings().clone();
+        let settings = self.replica.state().settings().clone();
         let enlarged = move || {
             // Our own, and an eighth of the picture's size.
             let preview = image::load_from_memory(&preview)
@@ -268,8 +220,8 @@ impl Gateway {
                 false => png,
             })
         };
-        let png = self.beside(enlarged).await.ok()?;
-        self.parts.artifacts.put(png).await.ok()
+        let png = self.requests.beside(enlarged).await.ok()?;
+        self.artifacts.put(png).await.ok()
     }
 }
 

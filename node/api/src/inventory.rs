@@ -1,13 +1,18 @@
 //! Reports which members store the files and images that the cluster needs.
 
+use crate::gateway::Common;
 use crate::messages::errors;
-use crate::{Gateway, RequestContext, error};
+use crate::replica::Replica;
+use crate::requests::Requests;
+use crate::{RequestContext, error};
+use atelier_artifacts::Artifacts;
 use atelier_artifacts::inventory::{Condition, Item, Report, Scope};
 use atelier_auth::Permission;
 use atelier_health::copies;
+use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{NodeId, features};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};
@@ -42,7 +47,27 @@ impl Default for Reports {
     }
 }
 
-impl Gateway {
+/// Reports the copies of the blobs that the cluster needs.
+#[non_exhaustive]
+pub struct Inventory {
+    replica: Arc<Replica>,
+    requests: Arc<Requests>,
+    artifacts: Arc<Artifacts>,
+    clock: Arc<dyn Clock>,
+    reports: Reports,
+}
+
+impl Inventory {
+    pub(crate) fn new(common: &Common) -> Arc<Inventory> {
+        Arc::new(Inventory {
+            replica: common.replica.clone(),
+            requests: common.requests.clone(),
+            artifacts: common.parts.artifacts.clone(),
+            clock: common.parts.clock.clone(),
+            reports: Default::default(),
+        })
+    }
+
     /// Asks the members what they store; needs no leader.
     ///
     /// # Errors
@@ -53,25 +78,25 @@ impl Gateway {
         context: &RequestContext,
         request: wire::GetInventoryRequest,
     ) -> Result<wire::InventoryReport, Status> {
-        self.measured(context, "GetInventory", async {
+        let operation = async {
             context.require(Permission::View)?;
-            self.catch_up_briefly().await;
+            self.replica.catch_up_briefly().await;
             self.inventory(request, context.deadline).await
-        })
-        .await
+        };
+        self.requests.measured(context, "GetInventory", operation).await
     }
 
     /// Returns the findings about copies for a caller that polls; the last ones while busy.
     pub(crate) async fn polled_copy_findings(&self) -> Vec<wire::Finding> {
         let polled = || self.reports.polled.lock().unwrap_or_else(PoisonError::into_inner);
-        let (begun, (last, expires)) = (self.parts.clock.now(), polled().clone());
+        let (begun, (last, expires)) = (self.clock.now(), polled().clone());
         if begun < expires {
             return last;
         }
         let Ok(report) = self.inventory(Default::default(), POLLED_DEADLINE).await else {
             return last;
         };
-        let now = self.parts.clock.now();
+        let now = self.clock.now();
         let reuse = (now.saturating_sub(begun) * REUSE_FACTOR).min(REUSE_MAX);
         *polled() = (report.findings.clone(), now + reuse);
         report.findings
@@ -84,7 +109,8 @@ impl Gateway {
     ) -> Result<wire::InventoryReport, Status> {
         let without = (request.without_node != 0).then_some(NodeId(request.without_node));
         let is_known = |node: &NodeId| {
-            self.raft_status().addresses.contains_key(node) || self.view().state.is_ephemeral(*node)
+            self.replica.raft_status().addresses.contains_key(node)
+                || self.replica.state().is_ephemeral(*node)
         };
         if let Some(node) = without.filter(|node| !is_known(node)) {
             return Err(errors::member_not_found(node).status(Code::NotFound));
@@ -96,12 +122,12 @@ impl Gateway {
         let _permit = tokio::select! {
             biased;
             permit = permits.acquire() => permit.map_err(error::internal)?,
-            () = self.parts.clock.sleep(deadline / 4) => {
+            () = self.clock.sleep(deadline / 4) => {
                 let busy = errors::inventory_busy();
                 return Err(error::status(Code::ResourceExhausted, busy, None, Some(1)));
             }
         };
-        let report = self.parts.artifacts.report(scope, without, within.min(deadline / 2)).await;
+        let report = self.artifacts.report(scope, without, within.min(deadline / 2)).await;
         let mut report = to_wire(&report);
         if without.is_none() && !request.registered_only {
             report.findings = copies::check(&report, &self.too_old(&report.unresponsive).await);
@@ -114,7 +140,7 @@ impl Gateway {
         if nodes.is_empty() {
             return Vec::new();
         }
-        let opinions = self.opinions().await;
+        let opinions = self.replica.opinions().await;
         let is_too_old = |node: &u64| {
             let opinion = opinions.get(&NodeId(*node));
             opinion

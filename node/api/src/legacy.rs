@@ -1,5 +1,10 @@
 //! What only programs written against a release use.
 
+mod cluster;
+mod jobs;
+mod models;
+mod pools;
+
 use crate::Gateway;
 use atelier_cluster::waiters::AwaitedJobs;
 use std::sync::Arc;
@@ -14,16 +19,16 @@ pub mod png_header {
 }
 
 impl Gateway {
-    /// Superseded by [`Gateway::track_policy`].
+    /// Superseded by [`Access::track_policy`](crate::services::Access::track_policy).
     #[doc(hidden)]
     pub async fn keep_policy_current(&self) {
-        self.track_policy(&[]).await;
+        self.access.track_policy(&[]).await;
     }
 
-    /// Superseded by [`Gateway::is_serving_for`].
+    /// Superseded by [`Served::is_serving_for`](crate::services::Served::is_serving_for).
     #[doc(hidden)]
     pub fn is_serving(&self, model: &str) -> bool {
-        let state = self.view().state;
+        let state = self.replica.view().state;
         let mut workers = state.nodes().filter(|(_, node)| node.serves.as_deref() == Some(model));
         workers.any(|(id, _)| state.leased_count_of(id) > 0)
     }

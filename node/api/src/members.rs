@@ -2,23 +2,24 @@
 
 pub(crate) mod admin;
 pub(crate) mod departure;
-pub(crate) mod leader;
-pub(crate) mod linearizable_read;
 pub(crate) mod status;
 
-use super::convert::{self, MemberLiveness};
-use super::error::{behind_for_clients, internal, unavailable};
-use super::{CATCH_UP_MAX, Gateway, OPINIONS_MAX};
-use crate::RequestContext;
+use crate::error::{behind_for_clients, internal, unavailable};
+use crate::gateway::Common;
 use crate::messages::errors;
-use atelier_ports::RaftStatus;
+use crate::replica::Replica;
+use crate::requests::Requests;
+use crate::{CATCH_UP_MAX, OPINIONS_MAX, RequestContext, convert};
+use atelier_artifacts::Artifacts;
+use atelier_ports::maintenance::Upkeep;
 use atelier_ports::members::Change;
+use atelier_ports::{Clock, RaftStatus};
 use atelier_proto::client::v1 as wire;
-use atelier_state::mutants::{self, Mutant};
 use atelier_state::{
     AllocateNode, Author, Command, Node, NodeId, RemoveNode, Reply, State, features,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -40,23 +41,48 @@ impl Roster {
     }
 }
 
-impl Gateway {
+/// Reads and changes the cluster's membership.
+#[non_exhaustive]
+pub struct Members {
+    replica: Arc<Replica>,
+    requests: Arc<Requests>,
+    artifacts: Arc<Artifacts>,
+    store: Option<Arc<atelier_artifacts::models::Models>>,
+    clock: Arc<dyn Clock>,
+    upkeep: Arc<dyn Upkeep>,
+    departures: departure::Departures,
+}
+
+impl Members {
+    pub(crate) fn new(common: &Common) -> Members {
+        Members {
+            replica: common.replica.clone(),
+            requests: common.requests.clone(),
+            artifacts: common.parts.artifacts.clone(),
+            store: common.parts.models.clone(),
+            clock: common.parts.clock.clone(),
+            upkeep: common.parts.upkeep.clone(),
+            departures: Default::default(),
+        }
+    }
+
     /// Lists the members. Without a leader, only this node counts as alive.
     pub(crate) async fn list_members(
         &self,
         context: &RequestContext,
         roster: Roster,
     ) -> Result<wire::ListMembersReply, Status> {
-        self.measured(context, "ListMembers", async {
-            let opinions = self.opinions_of(roster).await;
-            let state = self.view().state;
-            let mut members = convert::members_of(roster, &self.raft_status(), &state, &opinions);
+        let operation = async {
+            let opinions = self.replica.opinions_of(roster).await;
+            let state = self.replica.state();
+            let mut members =
+                convert::members_of(roster, &self.replica.raft_status(), &state, &opinions);
             if let Some(tenant) = context.principal.identity.confined_to() {
                 crate::auth::own_figures::confine_members(&state, tenant, &mut members);
             }
             Ok(wire::ListMembersReply { members })
-        })
-        .await
+        };
+        self.requests.measured(context, "ListMembers", operation).await
     }
 
     /// Adds a learner.
@@ -65,47 +91,48 @@ impl Gateway {
         context: &RequestContext,
         request: wire::AddMemberRequest,
     ) -> Result<wire::Member, Status> {
-        let author = self.author(context, request.author.clone())?;
-        self.measured(
-            context,
-            "AddMember",
-            self.add_new_member(&request.address, author, context.deadline),
-        )
-        .await
+        let author = self.replica.author(context, request.author.clone())?;
+        self.requests
+            .measured(
+                context,
+                "AddMember",
+                self.add_new_member(&request.address, author, context.deadline),
+            )
+            .await
     }
 
     /// Adds a learner under a new id. A repeat finishes what an interrupted call began.
-    pub(super) async fn add_new_member(
+    async fn add_new_member(
         &self,
         address: &str,
         author: Author,
         deadline: Duration,
     ) -> Result<wire::Member, Status> {
         let address = convert::address(address)?;
-        self.know_the_newest(deadline).await?;
+        self.replica.know_the_newest(deadline).await?;
         if let Some(node) = self.settled_at(&address).first() {
             return Err(errors::address_in_use(node, address).status(Code::FailedPrecondition));
         }
         self.add_at(address, author, deadline).await
     }
 
-    /// Lets in a peer that asks by itself, as [`Gateway::add_new_member`] adds one. Where a member of its address is
+    /// Lets in a peer that asks by itself, as [`Members::add_new_member`] adds one. Where a member of its address is
     /// silent, that one's directory was lost or set aside, and the newcomer is to be put into its place.
     ///
     /// Both have one address for a while. That is safe: whatever is sent to a member says which one is meant, and no
     /// other takes it.
-    pub(super) async fn let_in(
+    pub(crate) async fn let_in(
         &self,
         address: &str,
         author: Author,
         deadline: Duration,
     ) -> Result<wire::Member, Status> {
         let address = convert::address(address)?;
-        self.know_the_newest(deadline).await?;
+        self.replica.know_the_newest(deadline).await?;
         let settled = self.settled_at(&address);
         if !settled.is_empty() {
             // This peer's own opinion would not do: without a leader it takes everybody for silent.
-            let opinions = self.parts.leader.opinions(OPINIONS_MAX).await?;
+            let opinions = self.replica.leader.opinions(OPINIONS_MAX).await?;
             let is_alive = |node: &&NodeId| opinions.get(node).is_some_and(|it| it.alive);
             if let Some(node) = settled.iter().find(is_alive) {
                 return Err(unavailable(errors::address_in_use_by_live_node(node, address), None));
@@ -114,32 +141,9 @@ impl Gateway {
         self.add_at(address, author, deadline).await
     }
 
-    /// Waits for whatever others have agreed upon by now. An earlier call for the same newcomer may have come further than
-    /// this peer's view; it would get a second id, and the cluster would wait for the first one for ever.
-    pub(super) async fn know_the_newest(&self, within: Duration) -> Result<(), Status> {
-        if mutants::is(Mutant::LetInTwice) {
-            return Ok(());
-        }
-        // It would wait until it exits, and leave the client with an unknown outcome.
-        if self.departures.is_removed.load(Ordering::Relaxed) {
-            return Err(self.may_be_stale());
-        }
-        let last = self.parts.leader.last_index(within).await?;
-        self.reach(last).await?;
-        self.recheck_caller()
-    }
-
-    /// Confirms the caller's access before a change of the membership, which `apply` does not see.
-    pub(super) async fn confirm_caller(&self, within: Duration) -> Result<(), Status> {
-        match self.parts.authenticator.needs_confirmation() {
-            true => self.know_the_newest(within).await,
-            false => Ok(()),
-        }
-    }
-
     /// The members of an address; none where one of them has yet to come there.
     fn settled_at(&self, address: &str) -> Vec<NodeId> {
-        let status = self.raft_status();
+        let status = self.replica.raft_status();
         let members = status.addresses.iter().filter(|(_, known)| *known == address);
         match self.awaited_at(address) {
             Some(_) => Vec::new(),
@@ -149,7 +153,7 @@ impl Gateway {
 
     /// A newcomer that was let in and has not come yet: it asks again.
     fn awaited_at(&self, address: &str) -> Option<NodeId> {
-        let (status, state) = (self.raft_status(), self.view().state);
+        let (status, state) = (self.replica.raft_status(), self.replica.state());
         let came = |node: &NodeId| state.node(*node).is_none_or(Node::is_registered);
         let mut learners = status.learners.iter().copied();
         learners
@@ -168,8 +172,8 @@ impl Gateway {
         let node = self.id_for(&address, deadline).await?;
         let act = format!("add node {node} at {address}");
         let change = Change::AddLearner(node, address);
-        let change = self.parts.leader.change(&change, false, deadline);
-        self.recorded(act, (author, deadline), change).await?;
+        let change = self.replica.leader.change(&change, false, deadline);
+        self.replica.recorded(act, (author, deadline), change).await?;
         tracing::info!(node = node.0, "learner added");
         self.member_once(node, |status| status.learners.contains(&node)).await
     }
@@ -179,9 +183,9 @@ impl Gateway {
     /// The state does not know a founding member before it registers, and may give its id away. That
     /// member then overwrites the record, and the new one needs another id.
     async fn id_for(&self, address: &str, deadline: Duration) -> Result<NodeId, Status> {
-        let members = self.raft_status().addresses;
+        let members = self.replica.raft_status().addresses;
         let is_free = |node: &NodeId| members.get(node).is_none_or(|known| known == address);
-        let mut reserved = announced(&self.view().state, address).find(is_free);
+        let mut reserved = announced(&self.replica.state(), address).find(is_free);
         // Ids rise, so this passes each member at most once.
         loop {
             if let Some(node) = reserved {
@@ -202,7 +206,7 @@ impl Gateway {
         // An id is the index of its entry, so of the requests in one entry only the first gets one.
         let mut attempts = 1..atelier_state::limits::NODES_MAX;
         let (_, reply) = loop {
-            match self.propose(command.clone(), deadline, &what).await {
+            match self.replica.propose(command.clone(), deadline, &what).await {
                 Err(it) if it.code() == Code::InvalidArgument && attempts.next().is_some() => {}
                 proposed => break proposed?,
             }
@@ -219,29 +223,30 @@ impl Gateway {
         context: &RequestContext,
         request: wire::PromoteMemberRequest,
     ) -> Result<wire::Member, Status> {
-        let author = self.author(context, request.author.clone())?;
-        self.measured(context, "PromoteMember", async {
+        let author = self.replica.author(context, request.author.clone())?;
+        let operation = async {
             let deadline = context.deadline;
             let node = convert::node(request.node)?;
-            self.confirm_caller(deadline).await?;
+            self.replica.confirm_caller(deadline).await?;
             self.check_permanent(node)?;
             let is_accepted = request.accept_two_voters || request.force;
             self.check_pair(is_accepted, deadline, |voters| voters.insert(node)).await?;
-            let is_repeat = self.raft_status().voters.contains(&node);
+            let is_repeat = self.replica.raft_status().voters.contains(&node);
             let change = Change::Promote(node);
-            let change = self.parts.leader.change(&change, request.force, deadline);
+            let change = self.replica.leader.change(&change, request.force, deadline);
             let promoted = match is_repeat {
                 true => change.await,
                 false => {
-                    self.recorded(format!("give node {node} a vote"), (author, deadline), change)
+                    self.replica
+                        .recorded(format!("give node {node} a vote"), (author, deadline), change)
                         .await
                 }
             };
             promoted.map_err(behind_for_clients)?;
             tracing::info!(node = node.0, "learner promoted");
             self.member_once(node, |status| status.voters.contains(&node)).await
-        })
-        .await
+        };
+        self.requests.measured(context, "PromoteMember", operation).await
     }
 
     /// Removes a member.
@@ -250,41 +255,41 @@ impl Gateway {
         context: &RequestContext,
         request: wire::RemoveMemberRequest,
     ) -> Result<(), Status> {
-        let author = self.author(context, request.author.clone())?;
-        self.measured(context, "RemoveMember", async {
+        let author = self.replica.author(context, request.author.clone())?;
+        let operation = async {
             let deadline = context.deadline;
             let node = convert::node(request.node)?;
-            self.confirm_caller(deadline).await?;
-            let status = self.raft_status();
+            self.replica.confirm_caller(deadline).await?;
+            let status = self.replica.raft_status();
             let is_member = status.voters.contains(&node) || status.learners.contains(&node);
-            if !is_member && self.view().state.node(node).is_none() {
+            if !is_member && self.replica.state().node(node).is_none() {
                 return Err(errors::member_not_found(node).status(Code::NotFound));
             }
-            if !is_member && self.view().state.is_ephemeral(node) {
+            if !is_member && self.replica.state().is_ephemeral(node) {
                 self.forget_node(node, author, deadline).await?;
-                self.catch_up_with_own_writes().await;
+                self.replica.catch_up_with_own_writes().await;
                 tracing::info!(node = node.0, "worker removed");
                 return Ok(());
             }
-            let begun = self.parts.clock.now();
+            let begun = self.clock.now();
             let is_accepted = request.accept_two_voters || request.force;
             self.check_pair(is_accepted, deadline, |voters| voters.remove(&node)).await?;
             let mut departure = self.begin_departure(node, deadline);
             if !request.force && !request.skip_hand_over {
                 self.hand_over(&mut departure, None, &author, deadline).await?;
             }
-            let left = deadline.saturating_sub(self.parts.clock.now().saturating_sub(begun));
-            self.parts.leader.change(&Change::Remove(node), request.force, left).await?;
+            let left = deadline.saturating_sub(self.clock.now().saturating_sub(begun));
+            self.replica.leader.change(&Change::Remove(node), request.force, left).await?;
             self.forget_node(node, author, deadline).await?;
             tracing::info!(node = node.0, "member removed");
             Ok(())
-        })
-        .await
+        };
+        self.requests.measured(context, "RemoveMember", operation).await
     }
 
     /// Refuses to give an ephemeral worker a part in Raft.
-    pub(super) fn check_permanent(&self, node: NodeId) -> Result<(), Status> {
-        match self.view().state.is_ephemeral(node) {
+    fn check_permanent(&self, node: NodeId) -> Result<(), Status> {
+        match self.replica.state().is_ephemeral(node) {
             true => Err(errors::member_is_worker(node).status(Code::FailedPrecondition)),
             false => Ok(()),
         }
@@ -292,7 +297,7 @@ impl Gateway {
 
     /// Refuses a change of the voters that would leave two of them where there were not: both are needed, and one of
     /// two fails sooner than one alone.
-    pub(super) async fn check_pair(
+    async fn check_pair(
         &self,
         is_accepted: bool,
         within: Duration,
@@ -301,8 +306,8 @@ impl Gateway {
         if is_accepted {
             return Ok(());
         }
-        self.know_the_newest(within).await?;
-        let mut voters = self.raft_status().voters;
+        self.replica.know_the_newest(within).await?;
+        let mut voters = self.replica.raft_status().voters;
         if change(&mut voters) && voters.len() == 2 {
             // Earlier versions of the command line ask for this themselves, and cannot tell it on.
             return Err(errors::two_voters().status(Code::FailedPrecondition));
@@ -311,61 +316,39 @@ impl Gateway {
     }
 
     /// Drops a node from the roster, and gives back what it held.
-    pub(super) async fn forget_node(
+    async fn forget_node(
         &self,
         node: NodeId,
         author: Author,
         deadline: Duration,
     ) -> Result<(), Status> {
-        self.departures.is_removed.fetch_or(node == self.raft_status().node, Ordering::Relaxed);
+        self.replica
+            .is_removed
+            .fetch_or(node == self.replica.raft_status().node, Ordering::Relaxed);
         // Before feature level 2 an author would be refused, and the removal with it.
-        let knows_authors = self.view().state.features() >= features::SETTINGS;
+        let knows_authors = self.replica.state().features() >= features::SETTINGS;
         let author = if knows_authors { author } else { Author::default() };
         let command = Command::RemoveNode(RemoveNode { node, author });
-        match self.propose(command, deadline, &format!("removing node {node}")).await {
+        match self.replica.propose(command, deadline, &format!("removing node {node}")).await {
             // It was never registered, or a repeat finds it gone.
             Err(status) if status.code() == tonic::Code::NotFound => Ok(()),
             other => other.map(drop),
         }
     }
 
-    /// Returns Raft's current status.
-    pub fn raft_status(&self) -> RaftStatus {
-        self.parts.log.status().borrow().clone()
-    }
-
-    /// The leader's opinions; without a leader only that this peer lives.
-    pub(super) async fn opinions(&self) -> BTreeMap<NodeId, MemberLiveness> {
-        self.opinions_of(Roster::All).await
-    }
-
-    pub(super) async fn opinions_of(&self, roster: Roster) -> BTreeMap<NodeId, MemberLiveness> {
-        let own = || {
-            BTreeMap::from([(
-                self.raft_status().node,
-                MemberLiveness {
-                    alive: true,
-                    features: self.parts.leader.liveness.own_features(),
-                    ..MemberLiveness::default()
-                },
-            )])
-        };
-        self.parts.leader.opinions_of(roster, OPINIONS_MAX).await.unwrap_or_else(|_| own())
-    }
-
     /// A member as soon as this peer's status shows the change, or after a while as it is.
-    pub(super) async fn member_once(
+    async fn member_once(
         &self,
         node: NodeId,
         shown: impl Fn(&RaftStatus) -> bool,
     ) -> Result<wire::Member, Status> {
-        let mut status = self.parts.log.status();
+        let mut status = self.replica.log.status();
         tokio::select! {
             _ = status.wait_for(|status| shown(status)) => {}
-            () = self.parts.clock.sleep(CATCH_UP_MAX) => {}
+            () = self.clock.sleep(CATCH_UP_MAX) => {}
         }
-        let opinions = self.opinions().await;
-        Ok(convert::member(node, &self.raft_status(), &self.view().state, &opinions))
+        let opinions = self.replica.opinions().await;
+        Ok(convert::member(node, &self.replica.raft_status(), &self.replica.state(), &opinions))
     }
 }
 

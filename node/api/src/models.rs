@@ -2,38 +2,62 @@
 //!
 //! Every change first catches up with the leader, and returns once the local view shows it.
 
-mod adapters;
-pub(crate) mod controlnets;
 pub(crate) mod defaults;
-pub(crate) mod loras;
 mod names;
+pub(crate) mod options;
 mod pin;
 pub(crate) mod reply;
 mod rollouts;
 mod uploads;
 
 pub(crate) use pin::{check_served, label_of};
-pub(crate) use uploads::not_stored;
+pub(crate) use uploads::{not_stored, not_uploaded};
 
+use crate::auth::tenancy;
 use crate::error::refused;
-use crate::jobs::submit::level_needed;
+use crate::gateway::Common;
 use crate::members::Roster;
 use crate::messages::{describe_fault, errors};
-use crate::{Gateway, OPINIONS_MAX, RequestContext, auth::tenancy};
+use crate::replica::{Replica, level_needed};
+use crate::requests::Requests;
+use crate::{Examined, RequestContext};
 use atelier_engine::text_to_image::{Fault, ParametersError, blob_from_wire};
 use atelier_ports::model_store::ModelStore;
+use atelier_ports::{Clock, Entropy};
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::NAME_BYTES_MAX;
 use atelier_state::registry::{Manifest, Registry, RegistryChange, RegistryRefusal, Version};
 use atelier_state::{Author, ChangeRegistry, Command, NodeId, State, features};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::sync::Arc;
 use tonic::{Code, Status};
 
-/// How long a request waits for a new cluster to raise its feature level or report its model.
-const STARTUP_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Manages model versions and rollouts, and knows the models' names and defaults.
+#[non_exhaustive]
+pub struct Models {
+    replica: Arc<Replica>,
+    requests: Arc<Requests>,
+    store: Option<Arc<atelier_artifacts::models::Models>>,
+    clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
+    examined: Examined,
+    /// The model's defaults, as other nodes have reported them.
+    known: defaults::Known,
+}
 
-impl Gateway {
+impl Models {
+    pub(crate) fn new(common: &Common) -> Arc<Models> {
+        Arc::new(Models {
+            replica: common.replica.clone(),
+            requests: common.requests.clone(),
+            store: common.parts.models.clone(),
+            clock: common.parts.clock.clone(),
+            entropy: common.parts.entropy.clone(),
+            examined: common.parts.examined.clone(),
+            known: Default::default(),
+        })
+    }
+
     /// Reads the versions, the nodes' models and the rollout; needs no leader.
     pub async fn read_models(&self, context: &RequestContext) -> Result<wire::ModelsReply, Status> {
         self.read_models_of(context, Roster::All).await
@@ -41,8 +65,8 @@ impl Gateway {
 
     /// Returns the feature level, as the leader has it if that responds quickly.
     pub async fn read_features(&self) -> u32 {
-        self.catch_up_briefly().await;
-        self.view().state.features()
+        self.replica.catch_up_briefly().await;
+        self.replica.state().features()
     }
 
     pub(crate) async fn read_models_of(
@@ -50,8 +74,9 @@ impl Gateway {
         context: &RequestContext,
         roster: Roster,
     ) -> Result<wire::ModelsReply, Status> {
-        self.measured(context, "GetModels", async {
-            let (opinions, ()) = tokio::join!(self.opinions_of(roster), self.catch_up_briefly());
+        let operation = async {
+            let (opinions, ()) =
+                tokio::join!(self.replica.opinions_of(roster), self.replica.catch_up_briefly());
             let alive = opinions.into_iter().filter_map(|(node, it)| it.alive.then_some(node));
             let mut reply = self.models_reply_of(roster, &alive.collect()).await;
             if !tenancy::sees_everything(&context.principal.identity) {
@@ -62,8 +87,8 @@ impl Gateway {
                 (rollout.candidate_succeeded, rollout.candidate_failed) = (0, 0);
             }
             Ok(reply)
-        })
-        .await
+        };
+        self.requests.measured(context, "GetModels", operation).await
     }
 
     /// Names and pins the version that the nodes have.
@@ -72,10 +97,10 @@ impl Gateway {
         context: &RequestContext,
         request: wire::AdoptModelRequest,
     ) -> Result<wire::ModelsReply, Status> {
-        self.measured(context, "AdoptModel", async {
-            let author = self.author(context, request.author)?;
+        let operation = async {
+            let author = self.replica.author(context, request.author)?;
             let alive = self.prepare_registry_change(context).await?;
-            self.wait_for_startup(|state| state.registry().active.is_some()).await;
+            self.replica.wait_for_startup(|state| state.registry().active.is_some()).await;
             self.change_registry(context, author, "adopting the model", |state| {
                 let manifest = adoptable(state, &alive);
                 let manifest = manifest.ok_or_else(|| refusal(RegistryRefusal::NoActiveVersion))?;
@@ -83,8 +108,8 @@ impl Gateway {
             })
             .await?;
             Ok(self.models_reply(&alive).await)
-        })
-        .await
+        };
+        self.requests.measured(context, "AdoptModel", operation).await
     }
 
     /// Registers a version whose files were uploaded to this node.
@@ -93,10 +118,10 @@ impl Gateway {
         context: &RequestContext,
         request: wire::AddModelRequest,
     ) -> Result<wire::ModelsReply, Status> {
-        self.measured(context, "AddModel", async {
-            let author = self.author(context, request.author)?;
+        let operation = async {
+            let author = self.replica.author(context, request.author)?;
             let manifest = manifest_from_wire(&request.family, request.files)?;
-            if let Some(models) = &self.parts.models
+            if let Some(models) = &self.store
                 && !models.holds(manifest.blobs()).await
             {
                 return Err(errors::upload_incomplete().status(Code::FailedPrecondition));
@@ -104,11 +129,11 @@ impl Gateway {
             let alive = self.prepare_registry_change(context).await?;
             // Only permanent nodes with an engine report what they store, so a client cannot wait
             // for the copies of any other.
-            let (state, node) = (self.view().state, self.raft_status().node);
+            let (state, node) = (self.replica.state(), self.replica.raft_status().node);
             let is_unreported =
                 state.has_transient_workers() && !state.registry().nodes.contains_key(&node);
             drop(state);
-            if let Some(models) = self.parts.models.as_ref().filter(|_| is_unreported) {
+            if let Some(models) = self.store.as_ref().filter(|_| is_unreported) {
                 models.replicate(manifest.blobs()).await.map_err(not_stored)?;
             }
             self.change_registry(context, author, "adding the model version", |state| {
@@ -116,8 +141,8 @@ impl Gateway {
             })
             .await?;
             Ok(self.models_reply(&alive).await)
-        })
-        .await
+        };
+        self.requests.measured(context, "AddModel", operation).await
     }
 
     /// Unregisters a version that is not in use.
@@ -126,8 +151,8 @@ impl Gateway {
         context: &RequestContext,
         request: wire::RemoveModelRequest,
     ) -> Result<wire::ModelsReply, Status> {
-        self.measured(context, "RemoveModel", async {
-            let author = self.author(context, request.author)?;
+        let operation = async {
+            let author = self.replica.author(context, request.author)?;
             let alive = self.prepare_registry_change(context).await?;
             self.change_registry(context, author, "removing the model version", |state| {
                 match find(state.registry(), &request.name)?.name.as_str() {
@@ -138,8 +163,8 @@ impl Gateway {
             })
             .await?;
             Ok(self.models_reply(&alive).await)
-        })
-        .await
+        };
+        self.requests.measured(context, "RemoveModel", operation).await
     }
 
     /// Catches up with the leader, checks the feature level, and returns the live nodes.
@@ -147,9 +172,9 @@ impl Gateway {
         &self,
         context: &RequestContext,
     ) -> Result<BTreeSet<NodeId>, Status> {
-        self.know_the_newest(context.deadline).await?;
+        self.replica.know_the_newest(context.deadline).await?;
         self.require_registry().await?;
-        let opinions = self.parts.leader.opinions(context.deadline).await?;
+        let opinions = self.replica.leader.opinions(context.deadline).await?;
         Ok(opinions.into_iter().filter_map(|(node, it)| it.alive.then_some(node)).collect())
     }
 
@@ -165,14 +190,18 @@ impl Gateway {
     ) -> Result<(), Status> {
         let mut may_retry = true;
         loop {
-            let state = self.view().state;
+            let state = self.replica.state();
             let Some(change) = decide(&state)? else { return Ok(()) };
             let change = Box::new(ChangeRegistry { change, author: author.clone() });
-            match self.propose(Command::ChangeRegistry(change), context.deadline, what).await {
-                Ok((index, _)) => return self.show(index, what).await,
+            match self
+                .replica
+                .propose(Command::ChangeRegistry(change), context.deadline, what)
+                .await
+            {
+                Ok((index, _)) => return self.replica.show(index, what).await,
                 Err(status) if status.code() == Code::FailedPrecondition && may_retry => {
-                    self.catch_up_briefly().await;
-                    if self.view().state.registry() == state.registry() {
+                    self.replica.catch_up_briefly().await;
+                    if self.replica.state().registry() == state.registry() {
                         return Err(status);
                     }
                     may_retry = false;
@@ -184,33 +213,8 @@ impl Gateway {
 
     /// Refuses unless the cluster has the model registry, which a new cluster gets within a second.
     async fn require_registry(&self) -> Result<(), Status> {
-        self.wait_for_startup(|state| state.features() >= features::MODEL_REGISTRY).await;
-        level_needed(&self.view().state, features::MODEL_REGISTRY, errors::registry_needs_level)
-    }
-
-    /// Waits briefly for something that a new cluster reaches within a second.
-    pub(crate) async fn wait_for_startup(&self, is_done: impl Fn(&State) -> bool) {
-        let mut view = self.parts.log.view();
-        let done = async { drop(view.wait_for(|view| is_done(&view.state)).await) };
-        tokio::select! {
-            biased;
-            () = done => {}
-            () = self.parts.clock.sleep(STARTUP_WAIT_MAX) => {}
-        }
-    }
-
-    /// Catches up with the leader if it responds quickly, and else with this node's own writes.
-    pub(crate) async fn catch_up_briefly(&self) {
-        match self.parts.leader.last_index(OPINIONS_MAX).await {
-            Ok(index) => self.catch_up(index).await,
-            Err(_) => self.catch_up_with_own_writes().await,
-        }
-    }
-
-    /// Returns the live nodes; only this one if no leader responds.
-    pub(crate) async fn presumed_alive(&self) -> BTreeSet<NodeId> {
-        let opinions = self.opinions().await;
-        opinions.into_iter().filter_map(|(node, it)| it.alive.then_some(node)).collect()
+        self.replica.wait_for_startup(|state| state.features() >= features::MODEL_REGISTRY).await;
+        level_needed(&self.replica.state(), features::MODEL_REGISTRY, errors::registry_needs_level)
     }
 }
 

@@ -7,8 +7,10 @@ mod traffic;
 
 pub use traffic::{MutedDial, drop_grpc_while_muted, drop_http_while_muted};
 
+use crate::gateway::Common;
 use crate::messages::errors;
-use crate::{CATCH_UP_MAX, Gateway, RequestContext, error};
+use crate::replica::Replica;
+use crate::{CATCH_UP_MAX, RequestContext, error};
 use atelier_ports::{Clock, tasks};
 use atelier_proto::client::v1 as wire;
 use atelier_state::{NodeId, Refusal, features};
@@ -78,11 +80,16 @@ impl Mute {
     }
 }
 
-impl Gateway {
-    /// Uses the mute that the node's outgoing connections obey.
-    #[must_use]
-    pub fn with_mute(self, mute: Mute) -> Gateway {
-        Gateway { mute, ..self }
+/// Mutes this node for a drill.
+#[non_exhaustive]
+pub struct Muting {
+    replica: Arc<Replica>,
+    pub(crate) mute: Mute,
+}
+
+impl Muting {
+    pub(crate) fn new(common: &Common) -> Muting {
+        Muting { replica: common.replica.clone(), mute: Mute::new(common.parts.clock.clone()) }
     }
 
     /// Returns the mute, for the layers in front of the node's listeners.
@@ -113,10 +120,11 @@ impl Gateway {
         let unmute = async {
             if self.mute.cancel() {
                 tracing::info!("unmuted");
-                let mut record = self.record(self.author(context, None)?, context.deadline);
-                record.act = Some(format!("unmute node {}", self.raft_status().node.0));
+                let mut record =
+                    self.replica.record(self.replica.author(context, None)?, context.deadline);
+                record.act = Some(format!("unmute node {}", self.replica.raft_status().node.0));
                 // A proposal to an outdated leader is repeated, and would be recorded twice.
-                drop(self.parts.leader.last_index(CATCH_UP_MAX).await);
+                drop(self.replica.leader.last_index(CATCH_UP_MAX).await);
                 tasks::spawn(record.end());
             }
             Ok(wire::UnmuteReply {})
@@ -130,7 +138,8 @@ impl Gateway {
         request: wire::MuteRequest,
     ) -> Result<wire::MuteReply, Status> {
         let wire::MuteRequest { targets, duration_s, delay_ms, dry_run, author } = request;
-        let (node, author) = (self.raft_status().node, self.author(context, author)?);
+        let (node, author) =
+            (self.replica.raft_status().node, self.replica.author(context, author)?);
         let targets: BTreeSet<NodeId> = targets.into_iter().map(NodeId).collect();
         if !(1..=DURATION_S_MAX).contains(&duration_s) || delay_ms > DELAY_MS_MAX {
             let message =
@@ -145,7 +154,7 @@ impl Gateway {
             return Ok(wire::MuteReply {});
         }
         // The record comes first, because a muted node cannot write to the log.
-        let mut record = self.record(author, context.deadline);
+        let mut record = self.replica.record(author, context.deadline);
         record.act = Some(format!("mute node {} for {duration_s} s", node.0));
         record.end().await;
         tracing::warn!(duration_s, delay_ms, "muted for a drill");
@@ -160,9 +169,9 @@ impl Gateway {
         targets: &BTreeSet<NodeId>,
         deadline: Duration,
     ) -> Result<(), Status> {
-        let opinions = self.parts.leader.opinions(deadline).await?;
-        self.reach(self.parts.leader.last_index(CATCH_UP_MAX).await?).await?;
-        let (state, voters) = (self.view().state, self.raft_status().voters);
+        let opinions = self.replica.leader.opinions(deadline).await?;
+        self.replica.reach(self.replica.leader.last_index(CATCH_UP_MAX).await?).await?;
+        let (state, voters) = (self.replica.state(), self.replica.raft_status().voters);
         if state.features() < features::REGIONS {
             return Err(error::refused(&Refusal::Unsupported(state.features())));
         }

@@ -1,19 +1,62 @@
 //! Lists, adds and removes pools, and decides which one a caller means.
 
-mod inputs;
-pub(crate) mod manifests;
 mod submit;
 
+use crate::admission::Admission;
+use crate::archive::Archive;
+use crate::comfy::catalog::PoolCatalogs;
 use crate::error::{refused, refused_by_pool};
-use crate::jobs::submit::level_needed;
+use crate::gateway::Common;
+use crate::input_images::Inputs;
 use crate::messages::pools as text;
-use crate::{CATCH_UP_MAX, Gateway, Listed, RequestContext, beside, convert, tenant_for};
+use crate::replica::{Replica, level_needed};
+use crate::requests::Requests;
+use crate::webhooks::Webhooks;
+use crate::{Listed, RequestContext, beside, convert};
+use atelier_auth::Authenticator;
+use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
 use atelier_state::pools::{PoolChange, PoolRefusal, Protocol};
 use atelier_state::{Command, State, features, validate};
+use std::sync::Arc;
 use tonic::{Code, Status};
 
-impl Gateway {
+/// Manages pools, and submits their workflows.
+#[non_exhaustive]
+pub struct Pools {
+    replica: Arc<Replica>,
+    requests: Arc<Requests>,
+    webhooks: Arc<Webhooks>,
+    archive: Arc<Archive>,
+    inputs: Arc<Inputs>,
+    admission: Arc<Admission>,
+    catalogs: Arc<PoolCatalogs>,
+    authenticator: Authenticator,
+    clock: Arc<dyn Clock>,
+}
+
+impl Pools {
+    pub(crate) fn new(
+        common: &Common,
+        webhooks: &Arc<Webhooks>,
+        archive: &Arc<Archive>,
+        inputs: &Arc<Inputs>,
+        admission: &Arc<Admission>,
+        catalogs: &Arc<PoolCatalogs>,
+    ) -> Arc<Pools> {
+        Arc::new(Pools {
+            replica: common.replica.clone(),
+            requests: common.requests.clone(),
+            webhooks: webhooks.clone(),
+            archive: archive.clone(),
+            inputs: inputs.clone(),
+            admission: admission.clone(),
+            catalogs: catalogs.clone(),
+            authenticator: common.parts.authenticator.clone(),
+            clock: common.parts.clock.clone(),
+        })
+    }
+
     /// Lists the pools. A caller that is confined to a tenant gets those that admit it, with the
     /// counts of its own jobs.
     ///
@@ -25,12 +68,12 @@ impl Gateway {
     ) -> Result<Listed<wire::ListPoolsReply>, Status> {
         let read = async {
             // Its rule would let a node serve it that may have missed a revocation.
-            self.authenticator().check_current().map_err(crate::denied)?;
-            let (state, identity) = (self.view().state, context.principal.identity.clone());
+            self.authenticator.check_current().map_err(crate::denied)?;
+            let (state, identity) = (self.replica.state(), context.principal.identity.clone());
             let pools = beside(move || convert::pools(&state, identity.confined_to())).await?;
             Ok(wire::ListPoolsReply { pools })
         };
-        self.listed(context, "ListPools", read).await
+        self.requests.listed(context, "ListPools", read).await
     }
 
     /// Creates a pool, so that jobs can wait for its first worker. A repeat is harmless.
@@ -47,13 +90,14 @@ impl Gateway {
         let create = async {
             let unknown = || text::pool_protocol_unknown(&protocol).status(Code::InvalidArgument);
             let protocol = Protocol::parse(&protocol).ok_or_else(unknown)?;
-            let change = PoolChange::Add(name.clone(), protocol, self.author(context, author)?);
-            self.wait_for_startup(|state| state.features() >= features::POOLS).await;
+            let change =
+                PoolChange::Add(name.clone(), protocol, self.replica.author(context, author)?);
+            self.replica.wait_for_startup(|state| state.features() >= features::POOLS).await;
             self.change_pools(context, change).await?;
-            let pool = convert::pool(&self.view().state, &name, None);
+            let pool = convert::pool(&self.replica.state(), &name, None);
             pool.ok_or_else(|| refused_by_pool(PoolRefusal::Unknown, &name, ""))
         };
-        self.measured(context, "AddPool", create).await
+        self.requests.measured(context, "AddPool", create).await
     }
 
     /// Removes a pool, and returns what it was. Its finished jobs and its settings stay.
@@ -67,14 +111,14 @@ impl Gateway {
     ) -> Result<wire::Pool, Status> {
         let wire::RemovePoolRequest { name, author } = request;
         let delete = async {
-            let change = PoolChange::Remove(name.clone(), self.author(context, author)?);
-            self.know_the_newest(context.deadline).await?;
-            let pool = convert::pool(&self.view().state, &name, None);
+            let change = PoolChange::Remove(name.clone(), self.replica.author(context, author)?);
+            self.replica.know_the_newest(context.deadline).await?;
+            let pool = convert::pool(&self.replica.state(), &name, None);
             let pool = pool.ok_or_else(|| refused_by_pool(PoolRefusal::Unknown, &name, ""))?;
             self.change_pools(context, change).await?;
             Ok(pool)
         };
-        self.measured(context, "RemovePool", delete).await
+        self.requests.measured(context, "RemovePool", delete).await
     }
 
     /// Returns the ComfyUI pool that is named, or the default one for an empty name. It asks the
@@ -88,12 +132,12 @@ impl Gateway {
         context: &RequestContext,
         named: &str,
     ) -> Result<String, Status> {
-        let tenant = tenant_of(context, "");
-        if let Ok(pool) = admitting_pool(&self.view().state, named, tenant) {
+        let tenant = context.tenant_of("");
+        if let Ok(pool) = admitting_pool(&self.replica.state(), named, tenant) {
             return Ok(pool);
         }
-        context.run(self.freshen(context)).await?;
-        admitting_pool(&self.view().state, named, tenant)
+        context.run(self.replica.freshen(context)).await?;
+        admitting_pool(&self.replica.state(), named, tenant)
     }
 
     async fn change_pools(
@@ -103,24 +147,10 @@ impl Gateway {
     ) -> Result<(), Status> {
         let (command, what) = (Command::pools(change), "the change of the pools");
         validate::check(&command).map_err(|refusal| refused(&refusal))?;
-        self.check_has_pools().await?;
-        let (index, _) = self.propose(command, context.deadline, what).await?;
-        self.show(index, what).await
+        self.replica.check_has_pools().await?;
+        let (index, _) = self.replica.propose(command, context.deadline, what).await?;
+        self.replica.show(index, what).await
     }
-
-    /// Refuses what an older node could not decode.
-    pub(crate) async fn check_has_pools(&self) -> Result<(), Status> {
-        if self.view().state.features() < features::POOLS {
-            self.know_the_newest(CATCH_UP_MAX).await?;
-        }
-        level_needed(&self.view().state, features::POOLS, text::pools_need_level)
-    }
-}
-
-/// Returns the tenant of a request that names one in its message or in a header, or none.
-fn tenant_of<'a>(context: &'a RequestContext, named: &'a str) -> &'a str {
-    let named = crate::or_default(named, context.tenant.as_deref().unwrap_or_default());
-    tenant_for(&context.principal.identity, named)
 }
 
 /// Chooses a ComfyUI pool, and checks that it admits a tenant.
@@ -142,19 +172,5 @@ fn default_pool(state: &State) -> Result<&str, Status> {
         (Some((name, _)), None) => Ok(name),
         (Some(_), Some(_)) => Err(text::comfy_pool_ambiguous().status(Code::FailedPrecondition)),
         (None, _) => Err(text::comfy_pool_missing().status(Code::NotFound)),
-    }
-}
-
-/// Returns the pool that a command is about, and the tenant of a job, for the text of a refusal.
-pub(crate) fn named_by(command: &Command) -> Option<(String, String)> {
-    match command.action() {
-        Command::Submit(job) => Some((job.queue.as_deref()?.to_owned(), job.tenant.to_string())),
-        Command::ChangePools(change) => match &**change {
-            PoolChange::Add(name, ..) | PoolChange::Remove(name, _) => {
-                Some((name.clone(), String::new()))
-            }
-            _ => None,
-        },
-        _ => None,
     }
 }

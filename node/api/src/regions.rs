@@ -4,21 +4,35 @@
 
 pub(crate) mod reply;
 
-use crate::jobs::submit::level_needed;
+use crate::RequestContext;
+use crate::gateway::Common;
 use crate::messages::{Message, errors};
 use crate::models::excerpt;
-use crate::{Gateway, RequestContext};
+use crate::replica::{Replica, level_needed};
+use crate::requests::Requests;
 use atelier_cluster::leader::failover::region_fault;
 use atelier_proto::client::v1 as wire;
 use atelier_state::regions::{Drill, RegionsChange, SwitchCause};
 use atelier_state::{Author, ChangeRegions, Command, NodeId, State, features};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use tonic::{Code, Status};
 
-impl Gateway {
+/// Reads and changes the primary and the active region.
+#[non_exhaustive]
+pub struct Regions {
+    replica: Arc<Replica>,
+    requests: Arc<Requests>,
+}
+
+impl Regions {
+    pub(crate) fn new(common: &Common) -> Regions {
+        Regions { replica: common.replica.clone(), requests: common.requests.clone() }
+    }
+
     /// Whether this node is in the active region, according to the local view.
     pub fn is_in_active_region(&self) -> bool {
-        self.view().state.is_in_active_region(self.raft_status().node)
+        self.replica.state().is_in_active_region(self.replica.raft_status().node)
     }
 
     /// Reads the regions, the workers' health and the last drill; needs no leader.
@@ -26,11 +40,12 @@ impl Gateway {
         &self,
         context: &RequestContext,
     ) -> Result<wire::RegionsReply, Status> {
-        self.measured(context, "GetRegions", async {
-            let (alive, ()) = tokio::join!(self.presumed_alive(), self.catch_up_briefly());
-            Ok(reply::of(&self.view().state, &self.raft_status(), &alive))
-        })
-        .await
+        let operation = async {
+            let (alive, ()) =
+                tokio::join!(self.replica.presumed_alive(), self.replica.catch_up_briefly());
+            Ok(reply::of(&self.replica.state(), &self.replica.raft_status(), &alive))
+        };
+        self.requests.measured(context, "GetRegions", operation).await
     }
 
     /// Makes a healthy region primary and active, or turns the preference off.
@@ -51,7 +66,7 @@ impl Gateway {
                 Ok(RegionsChange::SetPrimary(region))
             },
         );
-        self.measured(context, "SetPrimaryRegion", change).await
+        self.requests.measured(context, "SetPrimaryRegion", change).await
     }
 
     /// Makes a region active; the primary if the request names none.
@@ -71,7 +86,7 @@ impl Gateway {
                 check_target(state, alive, &region, force, errors::region_force_hint)?;
                 Ok(RegionsChange::Switch(region, SwitchCause::Requested))
             });
-        self.measured(context, "SwitchRegion", change).await
+        self.requests.measured(context, "SwitchRegion", change).await
     }
 
     /// Records the result of a drill, at this node's time.
@@ -90,7 +105,7 @@ impl Gateway {
                     at_ms: author.at_ms,
                 }))
             });
-        self.measured(context, "RecordDrill", change).await
+        self.requests.measured(context, "RecordDrill", change).await
     }
 
     /// Proposes the change that `decide` derives from the newest state and the live nodes.
@@ -101,18 +116,18 @@ impl Gateway {
         what: &str,
         decide: impl FnOnce(&State, &BTreeSet<NodeId>, &Author) -> Result<RegionsChange, Status>,
     ) -> Result<wire::RegionsReply, Status> {
-        let author = self.author(context, author)?;
-        self.know_the_newest(context.deadline).await?;
-        self.wait_for_startup(|state| state.features() >= features::REGIONS).await;
-        level_needed(&self.view().state, features::REGIONS, errors::regions_need_level)?;
-        let opinions = self.parts.leader.opinions(context.deadline).await?;
+        let author = self.replica.author(context, author)?;
+        self.replica.know_the_newest(context.deadline).await?;
+        self.replica.wait_for_startup(|state| state.features() >= features::REGIONS).await;
+        level_needed(&self.replica.state(), features::REGIONS, errors::regions_need_level)?;
+        let opinions = self.replica.leader.opinions(context.deadline).await?;
         let alive =
             opinions.into_iter().filter_map(|(node, it)| it.alive.then_some(node)).collect();
-        let change = decide(&self.view().state, &alive, &author)?;
+        let change = decide(&self.replica.state(), &alive, &author)?;
         let command = Command::ChangeRegions(ChangeRegions { change, author });
-        let (index, _) = self.propose(command, context.deadline, what).await?;
-        self.show(index, what).await?;
-        Ok(reply::of(&self.view().state, &self.raft_status(), &alive))
+        let (index, _) = self.replica.propose(command, context.deadline, what).await?;
+        self.replica.show(index, what).await?;
+        Ok(reply::of(&self.replica.state(), &self.replica.raft_status(), &alive))
     }
 }
 

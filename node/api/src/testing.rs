@@ -2,7 +2,7 @@
 
 use crate::diagnostics::Examined;
 use crate::jobs::notifier::JobNotifier;
-use crate::members::leader::Leader;
+use crate::replica::leader::Leader;
 use crate::{Gateway, GatewayParts};
 use atelier_artifacts::checkpoints::{CheckpointParts, CheckpointSettings, Checkpoints};
 use atelier_artifacts::models::{ModelParts, Models};
@@ -238,6 +238,12 @@ pub fn cat() -> wire::SubmitRequest {
 
 /// Access to the gateway's parts for the tests of other crates.
 impl Gateway {
+    /// Rebuilds the services from changed parts, which empties their caches.
+    pub(crate) fn reconfigure(&mut self, change: impl FnOnce(&mut GatewayParts)) {
+        change(&mut self.parts);
+        *self = Gateway::compose(self.parts.clone());
+    }
+
     pub fn artifact_store(&self) -> &Artifacts {
         &self.parts.artifacts
     }
@@ -247,34 +253,35 @@ impl Gateway {
     }
 
     pub fn set_engine(&mut self, engine: Arc<dyn Engine>) {
-        self.parts.examined.engine = Some(engine);
+        self.reconfigure(|parts| parts.examined.engine = Some(engine));
     }
 
     /// Gives the gateway a store in `directory`, and a configured model that may have `loras/`.
     pub fn set_model_store(&mut self, directory: PathBuf, configured: PathBuf) {
-        self.parts.models = Some(Models::new(ModelParts {
-            cluster: self.cluster(),
+        let store = Models::new(ModelParts {
+            cluster: self.replica.cluster(),
             directory,
             configured,
             lines: self.parts.leader.lines.clone(),
             status: self.parts.log.status(),
             view: self.parts.log.view(),
             clock: self.parts.clock.clone(),
-        }));
+        });
+        self.reconfigure(|parts| parts.models = Some(store));
     }
 
     pub fn set_tracer(&mut self, tracer: Tracer) {
-        self.parts.tracer = tracer;
+        self.reconfigure(|parts| parts.tracer = tracer);
     }
 
     pub fn set_unfinished_bytes_max(&mut self, bytes: u64) {
-        self.parts.unfinished_bytes_max = bytes;
+        self.reconfigure(|parts| parts.unfinished_bytes_max = bytes);
     }
 
     /// Returns the parts of the service that this node offers its peers.
     pub fn peer_service_parts(&self, board: Arc<ProgressBoard>) -> PeerServiceParts {
         PeerServiceParts {
-            cluster: self.cluster(),
+            cluster: self.replica.cluster(),
             log: self.parts.log.clone(),
             members: self.parts.leader.members.clone(),
             liveness: self.parts.leader.liveness.clone(),

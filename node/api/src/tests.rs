@@ -17,11 +17,14 @@ mod workers;
 mod workflows;
 
 use super::*;
+use crate::context::DEADLINE_DEFAULT;
 use crate::grpc::timeout_of;
 use crate::testing::{UNANSWERED, World, cat, step, world};
 use atelier_cluster::liveness::Beat;
 use atelier_engine::port::{EngineStep, Vitals};
+use atelier_ports::maintenance::Upkeep;
 use atelier_ports::testing::TokioClock;
+use atelier_ports::{Clock, Log};
 use atelier_ports::{ProposeError, RaftStatus};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;
@@ -30,9 +33,11 @@ use atelier_state::limits::PARAMETERS_BYTES_MAX;
 use atelier_state::{
     ArtifactRef, Author, Complete, Digest, NodeId, RaiseFeatures, Revoke, RevokeReason, Submit,
 };
+use atelier_state::{Command, LogIndex, Reply};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request};
 
@@ -201,11 +206,11 @@ async fn a_full_queue_says_when_to_come_back() {
 async fn jobs_above_the_bytes_are_refused_and_repeats_are_not() {
     let mut world = world();
     let job_id = world.submit().await.job_id;
-    let state = world.gateway.view().state;
+    let state = world.gateway.replica.view().state;
     let (_, job) = state.jobs().next().expect("one was accepted");
     let bytes = state.unfinished_bytes();
     assert_eq!((bytes, state.ended_bytes()), (job.bytes(), 0));
-    world.gateway.parts.unfinished_bytes_max = bytes + 1;
+    world.gateway.reconfigure(|parts| parts.unfinished_bytes_max = bytes + 1);
     let jobs = vec![cat(), wire::SubmitRequest { job_id: job_id.clone(), ..cat() }, cat()];
     let batch = Request::new(wire::SubmitBatchRequest { jobs });
     let outcomes = Atelier::submit_batch(&world.gateway, batch)
@@ -222,7 +227,7 @@ async fn jobs_above_the_bytes_are_refused_and_repeats_are_not() {
     let repeat = wire::SubmitRequest { job_id, ..cat() };
     let repeat = world.gateway.submit(Request::new(repeat)).await.expect("a repeat").into_inner();
     assert!(repeat.duplicate);
-    world.gateway.parts.unfinished_bytes_max = bytes;
+    world.gateway.reconfigure(|parts| parts.unfinished_bytes_max = bytes);
     let status = world.refused_submit(Request::new(cat())).await;
     assert_eq!(status.code(), Code::ResourceExhausted);
     assert_eq!(status.metadata().get("retry-after").expect("a hint"), "5");
@@ -261,9 +266,12 @@ async fn a_cancellation_stores_a_code_only_once_every_member_supports_it() {
         let id = job_id.parse().expect("a job id");
         let request = Request::new(wire::CancelJobRequest { job_id });
         let job = world.gateway.cancel_job(request).await.expect("cancelled").into_inner();
-        assert_eq!(world.gateway.view().state.job(id).expect("kept").cancel_reason, stored);
+        assert_eq!(world.gateway.replica.view().state.job(id).expect("kept").cancel_reason, stored);
         assert_eq!(job.error, "cancelled by a client");
-        assert_eq!(world.gateway.cancel_cause(&job), Some(atelier_state::CancelCause::Requested));
+        assert_eq!(
+            world.gateway.jobs.cancel_cause(&job),
+            Some(atelier_state::CancelCause::Requested)
+        );
     }
 }
 
@@ -287,8 +295,11 @@ async fn an_artifact_comes_in_chunks_and_a_missing_one_is_not_found() {
 #[tokio::test(start_paused = true)]
 async fn an_artifact_waits_for_room_and_who_reads_nothing_gives_way() {
     let mut world = world();
-    world.gateway.parts.clock = Arc::new(TokioClock(tokio::time::Instant::now()));
-    let (reading, most) = (&world.gateway.reading, limits::response_budget::ANSWERS_KIB_MAX);
+    world
+        .gateway
+        .reconfigure(|parts| parts.clock = Arc::new(TokioClock(tokio::time::Instant::now())));
+    let (reading, most) =
+        (&world.gateway.requests.reading, limits::response_budget::ANSWERS_KIB_MAX);
     let digest =
         world.gateway.parts.artifacts.put(Bytes::from(vec![7; 200_000])).await.expect("kept");
     let fetch = || {
@@ -322,19 +333,22 @@ async fn an_artifact_waits_for_room_and_who_reads_nothing_gives_way() {
 async fn uploads_that_never_come_hold_up_no_other_picture() {
     let world = world();
     let context = models::context();
-    let upload = || Box::pin(world.gateway.put_artifact(&context, futures_util::stream::pending()));
+    let upload =
+        || Box::pin(world.gateway.inputs.put_artifact(&context, futures_util::stream::pending()));
     let mut uploads: Vec<_> = (0..8).map(|_| upload()).collect();
     assert!(uploads.iter_mut().all(|upload| upload.now_or_never().is_none()));
-    assert!(world.gateway.turn().now_or_never().is_some_and(|turn| turn.is_ok()));
+    assert!(world.gateway.requests.turn().now_or_never().is_some_and(|turn| turn.is_ok()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn who_waits_long_for_a_turn_is_refused() {
     let mut world = world();
-    world.gateway.parts.clock = Arc::new(TokioClock(tokio::time::Instant::now()));
+    world
+        .gateway
+        .reconfigure(|parts| parts.clock = Arc::new(TokioClock(tokio::time::Instant::now())));
     let mut turns = Vec::new();
     let refused = loop {
-        match world.gateway.turn().await {
+        match world.gateway.requests.turn().await {
             Ok(turn) => turns.push(turn),
             Err(refused) => break refused,
         }
@@ -392,7 +406,7 @@ async fn members_are_added_promoted_and_removed() {
     assert!(world.log.status.borrow().voters.contains(&NodeId(added.node)), "nothing was changed");
     let remove = || Request::new(request.clone());
     Atelier::remove_member(&world.gateway, remove()).await.expect("removed");
-    assert!(world.gateway.view().state.node(NodeId(added.node)).is_none());
+    assert!(world.gateway.replica.view().state.node(NodeId(added.node)).is_none());
     let status = Atelier::remove_member(&world.gateway, remove()).await.expect_err("gone");
     assert_eq!(status.code(), Code::NotFound);
 }
@@ -500,7 +514,7 @@ async fn a_peer_is_let_in_at_the_address_of_a_silent_member_alone() {
     let world = world();
     world.submit().await;
     let address = "http://127.0.0.1:9001";
-    let let_in = || world.gateway.let_in(address, Author::default(), DEADLINE_DEFAULT);
+    let let_in = || world.gateway.members.let_in(address, Author::default(), DEADLINE_DEFAULT);
     let first = let_in().await.expect("let in").node;
     assert_eq!(let_in().await.expect("it has not come yet").node, first);
     world.register(first);
@@ -530,7 +544,7 @@ async fn a_peer_is_let_in_at_the_address_of_a_silent_member_alone() {
     let replaced =
         Atelier::replace_member(&world.gateway, Request::new(replace)).await.expect("replaced");
     assert_eq!(replaced.into_inner().node, second);
-    assert!(!world.gateway.raft_status().addresses.contains_key(&NodeId(first)));
+    assert!(!world.gateway.replica.raft_status().addresses.contains_key(&NodeId(first)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -570,7 +584,7 @@ async fn status_tells_where_this_peer_stands() {
 async fn a_status_does_not_wait_for_the_digest_of_a_large_state() {
     let world = world();
     let first = id(&world.submit().await);
-    let submit = world.gateway.view().state.job(first).expect("it waits").submit.clone();
+    let submit = world.gateway.replica.view().state.job(first).expect("it waits").submit.clone();
     let parameters = Bytes::from(vec![b' '; PARAMETERS_BYTES_MAX]);
     for number in 1..=300 {
         let (job, parameters) = (JobId(number), parameters.clone());

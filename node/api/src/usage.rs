@@ -1,30 +1,53 @@
 //! Reports the tenants' usage and the scaling signal.
 
 use crate::error::refused_by_pool;
-use crate::jobs::submit::level_needed;
+use crate::gateway::Common;
 use crate::messages::errors;
 use crate::models::excerpt;
-use crate::{Gateway, Listed, RequestContext, beside, denied};
+use crate::replica::{Replica, level_needed};
+use crate::requests::Requests;
+use crate::{Listed, RequestContext, beside, denied};
+use atelier_auth::Authenticator;
 use atelier_cluster::status::scaling;
+use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
 use atelier_state::features;
 use atelier_state::pools::PoolRefusal;
-use atelier_state::usage::{DAY_MS, Totals, Usage};
+use atelier_state::usage::{DAY_MS, Totals};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use time::{Date, Month, OffsetDateTime};
 use tonic::{Code, Status};
 
 /// The period of a request without `since`. It ends with `until`.
 const SINCE_DEFAULT: &str = "30d";
 
-impl Gateway {
-    /// Returns the scaling signal from this node's state, which is stale without a leader.
-    pub async fn read_scaling(&self, context: &RequestContext) -> Result<wire::Scaling, Status> {
-        self.measured(context, "GetScaling", self.scaling_of(None)).await
+/// Reports usage and scaling signals.
+#[non_exhaustive]
+pub struct Usage {
+    replica: Arc<Replica>,
+    requests: Arc<Requests>,
+    authenticator: Authenticator,
+    clock: Arc<dyn Clock>,
+}
+
+impl Usage {
+    pub(crate) fn new(common: &Common) -> Arc<Usage> {
+        Arc::new(Usage {
+            replica: common.replica.clone(),
+            requests: common.requests.clone(),
+            authenticator: common.parts.authenticator.clone(),
+            clock: common.parts.clock.clone(),
+        })
     }
 
-    /// As [`Gateway::read_scaling`], for a pool. The transport records the metrics.
+    /// Returns the scaling signal from this node's state, which is stale without a leader.
+    pub async fn read_scaling(&self, context: &RequestContext) -> Result<wire::Scaling, Status> {
+        self.requests.measured(context, "GetScaling", self.scaling_of(None)).await
+    }
+
+    /// As [`Usage::read_scaling`], for a pool. The transport records the metrics.
     ///
     /// # Errors
     /// NOT_FOUND if this node knows no such pool.
@@ -33,10 +56,10 @@ impl Gateway {
     }
 
     async fn scaling_of(&self, pool: Option<String>) -> Result<wire::Scaling, Status> {
-        let (state, clock, raft) = (self.view().state, &self.parts.clock, self.raft_status());
+        let (state, clock, raft) = (self.replica.state(), &self.clock, self.replica.raft_status());
         // An older leader does not report how far it has applied.
         let stale = match state.features() >= features::WORKER_CLIENTS {
-            true => !self.parts.leader.liveness.is_current(clock.now()),
+            true => !self.replica.leader.liveness.is_current(clock.now()),
             false => !(raft.is_led() && raft.follows_closely()),
         };
         let now_ms = clock.wall_ms();
@@ -60,8 +83,8 @@ impl Gateway {
     ) -> Result<Listed<wire::GetUsageReply>, Status> {
         let read = async {
             // Its rule would let a node serve it that may have missed a revocation.
-            self.authenticator().check_current().map_err(denied)?;
-            let days = days_of(&request, self.parts.clock.wall_ms() / DAY_MS)?;
+            self.authenticator.check_current().map_err(denied)?;
+            let days = days_of(&request, self.clock.wall_ms() / DAY_MS)?;
             let tenant = match (context.principal.identity.confined_to(), request.tenant.as_str()) {
                 (Some(own), named) if named.is_empty() || named == own => Some(own.to_owned()),
                 (Some(own), _) => {
@@ -69,13 +92,13 @@ impl Gateway {
                 }
                 (None, named) => Some(named.to_owned()).filter(|named| !named.is_empty()),
             };
-            let state = self.view().state;
+            let state = self.replica.state();
             level_needed(&state, features::FLEET, errors::usage_needs_level)?;
             let (since, until) = (date_of(*days.start()), date_of(*days.end()));
             let rows = beside(move || rows(state.usage(), days, tenant.as_deref(), request.daily));
             Ok(wire::GetUsageReply { since, until, rows: rows.await? })
         };
-        self.listed(context, "GetUsage", read).await
+        self.requests.listed(context, "GetUsage", read).await
     }
 }
 
@@ -113,7 +136,7 @@ fn date_of(day: u64) -> String {
 }
 
 fn rows(
-    usage: &Usage,
+    usage: &atelier_state::usage::Usage,
     days: RangeInclusive<u64>,
     tenant: Option<&str>,
     is_daily: bool,

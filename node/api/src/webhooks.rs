@@ -5,16 +5,46 @@ mod schedule;
 
 pub use deliver::{Event, Rejection, Sender};
 
-use crate::jobs::submit::level_needed;
+use crate::gateway::Common;
 use crate::messages::webhooks as text;
-use crate::{Gateway, RequestContext, convert, not_found, or_default, tenant_for, visible_job};
-use atelier_auth::{Identity, Permission, WebhookSigner};
+use crate::replica::{Replica, level_needed};
+use crate::requests::Requests;
+use crate::{RequestContext, convert, not_found, or_default, tenant_for, visible_job};
+use atelier_auth::{Authenticator, Identity, Permission, WebhookSigner};
+use atelier_cluster::proposer::Proposer;
+use atelier_metrics::metrics::Metrics;
+use atelier_ports::{Clock, Entropy};
 use atelier_proto::client::v1 as wire;
 use atelier_state::webhooks::{Delivery, SetDelivery, Target};
-use atelier_state::{Command, Job, State, Submit, features};
+use atelier_state::{Command, Job, State, features};
+use std::sync::Arc;
 use tonic::{Code, Status};
 
-impl Gateway {
+/// Signs and delivers webhooks.
+#[non_exhaustive]
+pub struct Webhooks {
+    replica: Arc<Replica>,
+    requests: Arc<Requests>,
+    authenticator: Authenticator,
+    proposer: Proposer,
+    clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
+    metrics: Arc<Metrics>,
+}
+
+impl Webhooks {
+    pub(crate) fn new(common: &Common) -> Arc<Webhooks> {
+        Arc::new(Webhooks {
+            replica: common.replica.clone(),
+            requests: common.requests.clone(),
+            authenticator: common.parts.authenticator.clone(),
+            proposer: common.parts.proposer.clone(),
+            clock: common.parts.clock.clone(),
+            entropy: common.parts.entropy.clone(),
+            metrics: common.parts.metrics.clone(),
+        })
+    }
+
     /// Returns the secret that signs a tenant's webhooks; without a name, the caller's.
     ///
     /// # Errors
@@ -24,7 +54,7 @@ impl Gateway {
         context: &RequestContext,
         tenant: &str,
     ) -> Result<wire::WebhookSecret, Status> {
-        self.measured(context, "GetWebhookSecret", async {
+        let operation = async {
             let identity = &context.principal.identity;
             let of_header = tenant_for(identity, context.tenant.as_deref().unwrap_or_default());
             let tenant = or_default(tenant, of_header);
@@ -37,11 +67,11 @@ impl Gateway {
                 return Err(convert::Invalid::of(faults).into());
             }
             // A secret outlives the key that has read it, so a revocation must not be missed.
-            self.know_the_newest(context.deadline).await?;
+            self.replica.know_the_newest(context.deadline).await?;
             let secret = self.webhook_signer()?.secret(tenant);
             Ok(wire::WebhookSecret { tenant: tenant.to_owned(), secret })
-        })
-        .await
+        };
+        self.requests.measured(context, "GetWebhookSecret", operation).await
     }
 
     /// Delivers a finished job's webhook again. A pending one is attempted at once.
@@ -49,46 +79,37 @@ impl Gateway {
     /// # Errors
     /// FAILED_PRECONDITION if the job is unfinished or has no webhook; otherwise as a submission.
     pub async fn redeliver(&self, context: &RequestContext, id: &str) -> Result<wire::Job, Status> {
-        self.measured(context, "RedeliverWebhook", async {
+        let operation = async {
             let id = convert::job_id(id)?;
-            self.know_the_newest(context.deadline).await?;
-            let (state, identity) = (self.view().state, &context.principal.identity);
+            self.replica.know_the_newest(context.deadline).await?;
+            let (state, identity) = (self.replica.state(), &context.principal.identity);
             let job = visible_job(&state, identity, id).ok_or_else(|| not_found(id))?;
             let round = match state.webhook(id) {
                 Some(webhook) if job.phase.is_terminal() => webhook.round,
-                Some(_) => return Err(text::webhook_not_due(id).status(Code::FailedPrecondition)),
+                Some(_) => {
+                    return Err(text::webhook_not_due(id).status(Code::FailedPrecondition));
+                }
                 None => return Err(text::webhook_missing(id).status(Code::FailedPrecondition)),
             };
             let (webhook_state, webhook_error) = ("pending".to_owned(), String::new());
             let job = wire::Job { webhook_state, webhook_error, ..convert::job_in(&state, job, 0) };
             drop(state);
-            let set = SetDelivery::new(id, round, Delivery::Requested, self.parts.clock.wall_ms());
+            let set = SetDelivery::new(id, round, Delivery::Requested, self.clock.wall_ms());
             let what = format!("redelivering job {id}");
-            self.propose(Command::SetDelivery(set), context.deadline, &what).await?;
+            self.replica.propose(Command::SetDelivery(set), context.deadline, &what).await?;
             Ok(job)
-        })
-        .await
-    }
-
-    /// Makes the command that accepts a job. `apply` checks the webhook's destination and limits.
-    pub(crate) fn submission(
-        &self,
-        submit: Submit,
-        webhook: Option<Target>,
-    ) -> Result<Command, Status> {
-        let Some(target) = webhook else { return Ok(Command::Submit(submit)) };
-        self.check_can_deliver()?;
-        Ok(Command::WithWebhook(target, Box::new(Command::Submit(submit))))
+        };
+        self.requests.measured(context, "RedeliverWebhook", operation).await
     }
 
     pub(crate) fn check_can_deliver(&self) -> Result<(), Status> {
-        level_needed(&self.view().state, features::WEBHOOKS, text::webhooks_need_level)?;
+        level_needed(&self.replica.state(), features::WEBHOOKS, text::webhooks_need_level)?;
         self.webhook_signer().map(drop)
     }
 
     pub(crate) fn webhook_signer(&self) -> Result<&WebhookSigner, Status> {
         let refusal = || text::webhooks_need_token().status(Code::FailedPrecondition);
-        self.parts.authenticator.webhook_signer().ok_or_else(refusal)
+        self.authenticator.webhook_signer().ok_or_else(refusal)
     }
 }
 

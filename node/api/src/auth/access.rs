@@ -1,14 +1,14 @@
 //! Admits requests: runs the authenticator, and catches up with the leader when it needs that.
 
-use crate::context::{DEADLINE_DEFAULT, IDENTITY};
+use super::Access;
+use crate::context::DEADLINE_DEFAULT;
 use crate::error::unavailable;
 use crate::messages::errors;
-use crate::{Gateway, Principal, RequestContext};
-use atelier_auth::{Attempt, Authenticator, Denial, Identity, Permission};
+use crate::{Principal, RequestContext};
+use atelier_auth::{Attempt, Denial, Identity, Permission};
 use atelier_proto::client::v1::{ListKeysRequest, WhoAmIRequest};
 use atelier_proto::credentials::parse_id;
-use atelier_state::auth::{Anonymous, Caller};
-use atelier_state::{Command, features};
+use atelier_state::auth::Anonymous;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,12 +22,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a diagnosis waits for this node to catch up, and a peer has to say if it is closed.
 const BRIEF_WAIT: Duration = Duration::from_secs(1);
 
-impl Gateway {
-    /// Returns the node's authenticator.
-    pub fn authenticator(&self) -> &Authenticator {
-        &self.parts.authenticator
-    }
-
+impl Access {
     /// Identifies the sender of a request and checks its permission, within a `grpc-timeout`.
     ///
     /// # Errors
@@ -37,7 +32,7 @@ impl Gateway {
         attempt: &Attempt<'_>,
         timeout: Option<&str>,
     ) -> Result<Identity, Status> {
-        let admitted = match self.parts.authenticator.check(attempt) {
+        let admitted = match self.authenticator.check(attempt) {
             Err(denial @ (Denial::UnknownKey | Denial::NotCaughtUp | Denial::CutOff)) => {
                 // Boxed, because every request would otherwise carry this large future.
                 Box::pin(self.check_when_current(attempt, denial, timeout)).await
@@ -56,7 +51,7 @@ impl Gateway {
         };
         // Probes and Raft would hide the clients.
         if admitted.is_err() || !attempt.rule.ignores_keys() {
-            self.parts.metrics.authenticated(outcome);
+            self.metrics.authenticated(outcome);
         }
         admitted
     }
@@ -73,9 +68,9 @@ impl Gateway {
             biased;
             () = self.first_catch_up(attempt), if denial == Denial::NotCaughtUp => true,
             is_current = self.confirm_policy(), if denial != Denial::NotCaughtUp => is_current,
-            () = self.parts.clock.sleep(deadline) => false,
+            () = self.clock.sleep(deadline) => false,
         };
-        self.parts.authenticator.check(attempt).map_err(|denial| match denial {
+        self.authenticator.check(attempt).map_err(|denial| match denial {
             // The key may be valid, and a client gives up after UNAUTHENTICATED.
             Denial::UnknownKey if !is_current => denied(Denial::NotCaughtUp),
             denial => denied(denial),
@@ -84,8 +79,7 @@ impl Gateway {
 
     /// Whether the policy may be outdated although a leader could confirm it.
     fn can_catch_up(&self) -> bool {
-        self.parts.authenticator.check_current().is_err()
-            && self.parts.log.status().borrow().is_led()
+        self.authenticator.check_current().is_err() && self.replica.log.status().borrow().is_led()
     }
 
     /// For requests that work without a quorum: where there is one, a revoked key must fail.
@@ -93,9 +87,9 @@ impl Gateway {
         tokio::select! {
             biased;
             _ = self.confirm_policy() => {}
-            () = self.parts.clock.sleep(BRIEF_WAIT) => {}
+            () = self.clock.sleep(BRIEF_WAIT) => {}
         }
-        self.parts.authenticator.check(attempt).map_err(denied)
+        self.authenticator.check(attempt).map_err(denied)
     }
 
     /// Keeps the authenticator informed that this node's state is current; never returns. Until it
@@ -106,13 +100,13 @@ impl Gateway {
     pub async fn track_policy(&self, peers: &[String]) {
         let confirm = async {
             while !self.confirm_policy().await {
-                self.parts.clock.sleep(RETRY_INTERVAL).await;
+                self.clock.sleep(RETRY_INTERVAL).await;
             }
         };
         let ask = async {
             loop {
-                self.parts.authenticator.note_peers_asked(self.is_closed_on_a_peer(peers).await);
-                self.parts.clock.sleep(BRIEF_WAIT).await;
+                self.authenticator.note_peers_asked(self.is_closed_on_a_peer(peers).await);
+                self.clock.sleep(BRIEF_WAIT).await;
             }
         };
         tokio::select! {
@@ -121,31 +115,31 @@ impl Gateway {
             never = ask => never,
         }
         loop {
-            self.parts.clock.sleep(CONFIRM_INTERVAL).await;
-            if self.parts.authenticator.needs_confirmation() {
+            self.clock.sleep(CONFIRM_INTERVAL).await;
+            if self.authenticator.needs_confirmation() {
                 self.confirm_policy().await;
             } else {
                 // Without keys there is nothing to miss, and the first key starts from now.
-                self.parts.authenticator.note_caught_up();
+                self.authenticator.note_caught_up();
             }
         }
     }
 
     async fn is_closed_on_a_peer(&self, configured: &[String]) -> bool {
-        let raft = self.raft_status();
+        let raft = self.replica.raft_status();
         let members = raft.addresses.iter().filter(|(node, _)| **node != raft.node);
         let addresses: BTreeSet<&String> = members.map(|(_, at)| at).chain(configured).collect();
         let ask = |address: &String| {
-            let peer = self.parts.leader.lines.auth(address);
+            let peer = self.replica.leader.lines.auth(address);
             async {
                 let mut peer = peer.ok()?;
                 let level = self.briefly(peer.who_am_i(WhoAmIRequest {})).await?.anonymous;
-                if self.parts.authenticator.relies_on_configuration()
+                if self.authenticator.relies_on_configuration()
                     && let Some(reply) = self.briefly(peer.list_keys(ListKeysRequest {})).await
                 {
                     let ids: Vec<u64> =
                         reply.keys.iter().filter_map(|it| parse_id(&it.id)).collect();
-                    self.parts.authenticator.note_keys_of_a_peer(&ids);
+                    self.authenticator.note_keys_of_a_peer(&ids);
                 }
                 Some(level)
             }
@@ -161,20 +155,20 @@ impl Gateway {
         tokio::select! {
             biased;
             reply = call => reply.ok().map(Response::into_inner),
-            () = self.parts.clock.sleep(BRIEF_WAIT / 2) => None,
+            () = self.clock.sleep(BRIEF_WAIT / 2) => None,
         }
     }
 
     /// Waits until a request no longer depends on this node's first catch-up.
     async fn first_catch_up(&self, attempt: &Attempt<'_>) {
         let is_decided = async {
-            while self.parts.authenticator.check(attempt) == Err(Denial::NotCaughtUp) {
-                self.parts.clock.sleep(RETRY_INTERVAL / 4).await;
+            while self.authenticator.check(attempt) == Err(Denial::NotCaughtUp) {
+                self.clock.sleep(RETRY_INTERVAL / 4).await;
             }
         };
         let confirm = async {
             while !self.confirm_policy().await {
-                self.parts.clock.sleep(RETRY_INTERVAL).await;
+                self.clock.sleep(RETRY_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -184,43 +178,18 @@ impl Gateway {
         }
     }
 
-    /// Names the running operation's caller in a command, so that `apply` checks its access.
-    pub(crate) fn with_caller(&self, command: Command) -> Command {
-        let caller = IDENTITY.try_with(Identity::caller).ok().flatten();
-        // A cluster cannot be closed while this node has no token.
-        let caller = caller
-            .filter(|it| matches!(it, Caller::Key(_)) || self.parts.authenticator.has_token());
-        match caller {
-            Some(caller)
-                if self.parts.log.view().borrow().state.features() >= features::CLUSTER_ID =>
-            {
-                Command::OnBehalfOf(caller, Box::new(command))
-            }
-            _ => command,
-        }
-    }
-
-    /// Checks the running operation's caller against this node's state as it is now.
-    pub(crate) fn recheck_caller(&self) -> Result<(), Status> {
-        if atelier_state::mutants::FeatureBug::RevokedKeyWrites.is_on() {
-            return Ok(());
-        }
-        let checked = IDENTITY.try_with(|identity| self.parts.authenticator.recheck(identity));
-        checked.unwrap_or(Ok(())).map_err(denied)
-    }
-
     /// Returns the reasons, beyond those of [`Health`](atelier_metrics::health::Health),
     /// why clients that come
     /// here are not served.
     pub fn unready_reasons(&self) -> Vec<String> {
-        let now_s = i64::try_from(self.parts.clock.own_wall_ms() / 1_000).unwrap_or(i64::MAX);
-        let endings = self.parts.examined.tls.iter().flat_map(|tls| tls.endings());
+        let now_s = i64::try_from(self.clock.own_wall_ms() / 1_000).unwrap_or(i64::MAX);
+        let endings = self.examined.tls.iter().flat_map(|tls| tls.endings());
         let expired = endings.filter(|ending| ending.unix_s < now_s && ending.setting != "tls.ca");
         let mut reasons: Vec<String> = expired
             .map(|ending| format!("{} has expired; replace the file", ending.setting))
             .collect();
-        if !self.parts.authenticator.has_caught_up()
-            && self.parts.log.status().borrow().leader.is_some()
+        if !self.authenticator.has_caught_up()
+            && self.replica.log.status().borrow().leader.is_some()
         {
             reasons.push("this node has not caught up with the leader since its start".to_owned());
         }
@@ -229,9 +198,10 @@ impl Gateway {
 
     /// Catches up with the leader; concurrent callers share one read index.
     async fn confirm_policy(&self) -> bool {
-        let is_current = self.freshen(&RequestContext::new(Principal::default())).await.is_ok();
+        let is_current =
+            self.replica.freshen(&RequestContext::new(Principal::default())).await.is_ok();
         if is_current {
-            self.parts.authenticator.note_caught_up();
+            self.authenticator.note_caught_up();
         }
         is_current
     }

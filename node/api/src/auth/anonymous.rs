@@ -1,9 +1,10 @@
 //! Opens and closes the cluster, after checking that neither the caller nor a member is locked out.
 
+use super::Access;
+use crate::RequestContext;
 use crate::error::status;
 use crate::messages::{Message, errors};
 use crate::models::excerpt;
-use crate::{Gateway, RequestContext};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::{AnonymousUse, InspectReply, InspectRequest};
 use atelier_state::auth::{Anonymous, AuthChange, Role};
@@ -19,7 +20,7 @@ const INSPECT_MAX: Duration = Duration::from_secs(2);
 /// A member's response to `Inspect`.
 type Inspection = (NodeId, Result<InspectReply, Status>);
 
-impl Gateway {
+impl Access {
     /// Sets what callers without a key may do, or reports what that would affect.
     pub(crate) async fn change_anonymous(
         &self,
@@ -31,7 +32,7 @@ impl Gateway {
             let unknown = || errors::anonymous_level_unknown(excerpt(&anonymous));
             let level = Anonymous::ALL.into_iter().find(|level| level.code() == anonymous);
             let level = level.ok_or_else(|| unknown().status(Code::InvalidArgument))?;
-            let author = self.author(context, Some(wire::Author { who, why, at_ms: 0 }))?;
+            let author = self.replica.author(context, Some(wire::Author { who, why, at_ms: 0 }))?;
             let state = self.settled_state(context).await?;
             let members = self.inspect_members().await;
             let obstacles = obstacles(context, &state, level, &members);
@@ -48,18 +49,18 @@ impl Gateway {
                 obstacles: obstacles.iter().map(Message::to_string).collect(),
             })
         };
-        self.measured(context, "SetAnonymous", change).await
+        self.requests.measured(context, "SetAnonymous", change).await
     }
 
     /// Returns this node's response to `Inspect`.
     pub(crate) fn inspection(&self, same_token: bool) -> InspectReply {
-        let has_token = self.authenticator().has_token();
-        let anonymous = self.authenticator().anonymous_uses();
+        let has_token = self.authenticator.has_token();
+        let anonymous = self.authenticator.anonymous_uses();
         InspectReply { has_token, same_token, anonymous }
     }
 
     async fn inspect_members(&self) -> Vec<Inspection> {
-        let raft = self.raft_status();
+        let raft = self.replica.raft_status();
         let others = raft.addresses.iter().filter(|(node, _)| **node != raft.node);
         let others = others.map(|(node, at)| async move { (*node, self.inspect_at(at).await) });
         let mut members = vec![(raft.node, Ok(self.inspection(true)))];
@@ -68,11 +69,11 @@ impl Gateway {
     }
 
     async fn inspect_at(&self, address: &str) -> Result<InspectReply, Status> {
-        let member = self.parts.leader.lines.credentials(address);
+        let member = self.replica.leader.lines.credentials(address);
         let mut member = member.map_err(|error| Status::unavailable(error.to_string()))?;
         tokio::select! {
             reply = member.inspect(InspectRequest {}) => Ok(reply?.into_inner()),
-            () = self.parts.clock.sleep(INSPECT_MAX) => Err(Status::unavailable("timeout")),
+            () = self.clock.sleep(INSPECT_MAX) => Err(Status::unavailable("timeout")),
         }
     }
 }

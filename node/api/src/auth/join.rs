@@ -1,7 +1,8 @@
 //! Authenticates join requests with the cluster token.
 
+use crate::Gateway;
+use crate::context::DEADLINE_DEFAULT;
 use crate::messages::errors;
-use crate::{DEADLINE_DEFAULT, Gateway};
 use atelier_cluster::peer_service::Door;
 use atelier_state::{Author, NodeId};
 use axum::http::Uri;
@@ -40,7 +41,7 @@ impl JoinAuth {
 
     /// Refuses an address that means another machine to each of the members.
     fn check_reach(&self, address: &str) -> Result<(), Status> {
-        let status = self.gateway.raft_status();
+        let status = self.gateway.replica.raft_status();
         if !is_loopback(address) || status.addresses.values().all(|known| is_loopback(known)) {
             return Ok(());
         }
@@ -68,7 +69,7 @@ impl Door for JoinAuth {
             let who = "the holder of the token".to_owned();
             let author =
                 Author { who, why: String::new(), at_ms: self.gateway.parts.clock.wall_ms() };
-            let member = self.gateway.let_in(address, author, DEADLINE_DEFAULT).await?;
+            let member = self.gateway.members.let_in(address, author, DEADLINE_DEFAULT).await?;
             tracing::info!(node = member.node, address, "node joins with the cluster token");
             Ok(NodeId(member.node))
         })

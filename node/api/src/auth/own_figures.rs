@@ -1,9 +1,7 @@
 //! Gives a caller that is confined to a tenant the figures of that tenant instead of the cluster's.
 
-use crate::Gateway;
-use crate::convert::{self, TENANT_DEFAULT};
+use crate::convert;
 use atelier_proto::client::v1 as wire;
-use atelier_state::auth::Role;
 use atelier_state::lists::PhaseKind;
 use atelier_state::{Job, JobId, NodeId, State};
 use std::collections::BTreeMap;
@@ -11,17 +9,6 @@ use std::collections::BTreeMap;
 /// How many jobs at the head of the queue are searched for a position. A job behind them is
 /// reported as its tenant's last, so that one read never walks a long queue.
 const SEARCHED_JOBS_MAX: usize = 1_024;
-
-impl Gateway {
-    /// Whether some caller is confined to a tenant. For code that knows the job but not its reader.
-    pub(crate) fn has_confined_callers(&self, tenant: &str) -> bool {
-        let policy = self.authenticator().policy();
-        // A job that this node has not applied yet has no tenant, and may be anybody's.
-        let matches = |confined: &str| tenant.is_empty() || tenant == confined;
-        policy.anonymous.role() == Some(Role::Generate) && matches(TENANT_DEFAULT)
-            || policy.keys.values().any(|key| key.role == Role::Generate && matches(&key.tenant))
-    }
-}
 
 /// Replaces the positions of a tenant's jobs by those among its own jobs in the same queue.
 pub(crate) fn own_positions(state: &State, tenant: Option<&str>, jobs: &mut [wire::Job]) {

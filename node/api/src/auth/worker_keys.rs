@@ -1,10 +1,10 @@
 //! Creates the keys of workers, and reports what a worker token holds besides its key.
 
-use super::{KeyFields, fields_of, status_of};
+use super::{Access, KeyFields, fields_of, status_of};
+use crate::RequestContext;
 use crate::error::refused;
-use crate::jobs::submit::level_needed;
 use crate::messages::errors;
-use crate::{Gateway, RequestContext};
+use crate::replica::level_needed;
 use atelier_ports::RaftStatus;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::credentials::KEY_RANDOM_BYTES;
@@ -17,11 +17,11 @@ use tonic::{Code, Status};
 /// The role under which the APIs show a worker key.
 pub const ROLE: &str = "worker";
 
-impl Gateway {
+impl Access {
     /// Generates a worker key on this node and adds it. Returns its description and its token.
     ///
     /// # Errors
-    /// As [`Gateway::generate_key`].
+    /// As [`Access::generate_key`].
     pub async fn generate_worker_token(
         &self,
         context: &RequestContext,
@@ -29,7 +29,7 @@ impl Gateway {
     ) -> Result<(wire::Key, WorkerToken), Status> {
         let access = self.read_worker_access(context).await?;
         let mut random = [0; KEY_RANDOM_BYTES];
-        self.parts.entropy.fill(&mut random);
+        self.entropy.fill(&mut random);
         let request = wire::CreateKeyRequest { role: ROLE.to_owned(), ..request };
         let (key, _) = self.add_generated_key(context, request, &random).await?;
         let mut token = WorkerToken::new(access.addresses, random);
@@ -43,18 +43,18 @@ impl Gateway {
         &self,
         context: &RequestContext,
     ) -> Result<wire::WorkerAccess, Status> {
-        self.measured(context, "GetWorkerAccess", async {
+        let operation = async {
             let state = self.state_for_workers(context).await?;
-            let tls = self.parts.examined.tls.as_ref();
+            let tls = self.examined.tls.as_ref();
             let ca_sha256 = tls.into_iter().flat_map(|tls| tls.ca_sha256());
             Ok(wire::WorkerAccess {
-                addresses: addresses(&state, &self.raft_status()),
+                addresses: addresses(&state, &self.replica.raft_status()),
                 tls: tls.is_some(),
                 ca_sha256: ca_sha256.map(|digest| Bytes::copy_from_slice(&digest)).collect(),
                 needs_client_certificate: tls.is_some_and(|tls| tls.needs_client_certificate()),
             })
-        })
-        .await
+        };
+        self.requests.measured(context, "GetWorkerAccess", operation).await
     }
 
     pub(super) async fn store_worker_key(
@@ -62,7 +62,7 @@ impl Gateway {
         context: &RequestContext,
         request: wire::CreateKeyRequest,
     ) -> Result<wire::Key, Status> {
-        let now_ms = self.parts.clock.wall_ms();
+        let now_ms = self.clock.wall_ms();
         let KeyFields { id, name, expires_ms, hash } = fields_of(&request, now_ms)?;
         if !request.tenant.is_empty() {
             return Err(errors::worker_key_has_tenant().status(Code::InvalidArgument));
@@ -70,14 +70,14 @@ impl Gateway {
         let mut key = WorkerKey::new(id, name, now_ms, expires_ms, hash);
         key.pool = Some(request.pool).filter(|pool| !pool.is_empty());
         let named = wire::Author { who: request.who, why: request.why, at_ms: 0 };
-        let author = self.author(context, Some(named))?;
+        let author = self.replica.author(context, Some(named))?;
         self.state_for_workers(context).await?.check_worker_key(&key).map_err(status_of)?;
         if key.pool.is_some() {
-            self.check_has_pools().await?;
+            self.replica.check_has_pools().await?;
         }
         self.change_worker_keys(context, FleetChange::CreateKey(key.clone(), author)).await?;
         // A retry returns the times of the first request.
-        let stored = self.view().state.fleet().keys.get(&id).cloned();
+        let stored = self.replica.state().fleet().keys.get(&id).cloned();
         Ok(describe(stored.as_deref().unwrap_or(&key)))
     }
 
@@ -88,13 +88,13 @@ impl Gateway {
     ) -> Result<(), Status> {
         let (command, what) = (Command::ChangeFleet(change), "the change of the worker keys");
         validate::check(&command).map_err(|refusal| refused(&refusal))?;
-        let (index, _) = self.propose(command, context.deadline, what).await?;
-        self.show(index, what).await
+        let (index, _) = self.replica.propose(command, context.deadline, what).await?;
+        self.replica.show(index, what).await
     }
 
     /// Returns the newest state, unless its feature level is too low for worker keys.
     async fn state_for_workers(&self, context: &RequestContext) -> Result<State, Status> {
-        self.wait_for_startup(|state| state.features() >= features::WORKER_CLIENTS).await;
+        self.replica.wait_for_startup(|state| state.features() >= features::WORKER_CLIENTS).await;
         let state = self.settled_state(context).await?;
         level_needed(&state, features::WORKER_CLIENTS, errors::worker_keys_need_level)?;
         Ok(state)

@@ -2,8 +2,12 @@
 
 use super::cache::Cache;
 use super::union::{Merger, Union};
-use crate::{Gateway, beside};
+use crate::beside;
+use crate::gateway::Common;
+use crate::replica::Replica;
+use atelier_artifacts::Artifacts;
 use atelier_engine::pool::CATALOG_BYTES_MAX;
+use atelier_ports::Clock;
 use atelier_state::Digest;
 use atelier_state::pools::Pool;
 use bytes::Bytes;
@@ -78,11 +82,29 @@ impl Catalog {
     }
 }
 
-impl Gateway {
+/// Merges the catalogs of each pool's servers.
+#[non_exhaustive]
+pub struct PoolCatalogs {
+    replica: Arc<Replica>,
+    artifacts: Arc<Artifacts>,
+    clock: Arc<dyn Clock>,
+    cached: Catalogs,
+}
+
+impl PoolCatalogs {
+    pub(crate) fn new(common: &Common) -> Arc<PoolCatalogs> {
+        Arc::new(PoolCatalogs {
+            replica: common.replica.clone(),
+            artifacts: common.parts.artifacts.clone(),
+            clock: common.parts.clock.clone(),
+            cached: Default::default(),
+        })
+    }
+
     /// Returns the union of a pool's catalogs, as the local view lists them. One that cannot be
     /// read is left out. The caller has checked that its tenant may use the pool.
     pub async fn pool_catalog(&self, pool: &str) -> Result<Arc<Catalog>, Status> {
-        let state = self.view().state;
+        let state = self.replica.state();
         let record = state.pool(pool);
         let mut digests = record.map(Pool::distinct_catalogs).unwrap_or_default();
         digests.truncate(CATALOGS_MAX);
@@ -96,7 +118,7 @@ impl Gateway {
     }
 
     async fn union_of(&self, digests: Vec<Digest>) -> Result<Cached, Status> {
-        let (Catalogs { cache, merging }, clock) = (&self.comfy.catalogs, &self.parts.clock);
+        let (Catalogs { cache, merging }, clock) = (&self.cached, &self.clock);
         let cached =
             || cache.get(&digests).filter(|it| it.expires.is_none_or(|at| clock.now() < at));
         if let Some(cached) = cached() {
@@ -108,7 +130,7 @@ impl Gateway {
         }
         let (mut merger, mut merged, mut is_partial) = (Merger::default(), BTreeSet::new(), false);
         for digest in digests.iter().copied() {
-            let Ok(json) = self.parts.artifacts.fetch(digest).await else {
+            let Ok(json) = self.artifacts.fetch(digest).await else {
                 is_partial = true;
                 continue;
             };

@@ -2,10 +2,10 @@
 
 use super::entries::Prompt;
 use super::prompt_id::{self, CHOSEN_BYTES_MAX};
-use super::{FINISHED, Scope, UNFINISHED};
+use super::{Comfy, FINISHED, Scope, UNFINISHED};
 use crate::jobs::DELETE_JOBS_MAX;
 use crate::messages::comfy as text;
-use crate::{Gateway, RequestContext, beside};
+use crate::{RequestContext, beside};
 use atelier_proto::client::v1 as wire;
 use atelier_state::lists::PhaseKind;
 use atelier_state::{CancelCause, JobId, LogIndex, State};
@@ -26,11 +26,11 @@ pub enum Chosen {
     Named(Vec<String>),
 }
 
-impl Gateway {
+impl Comfy {
     /// Accepts a prompt. Its `prompt_id`, or else `key` unless that is empty, makes a retry safe.
     ///
     /// # Errors
-    /// As [`Gateway::submit_workflow`]; ALREADY_EXISTS if the id is another prompt's, or was that
+    /// As [`Pools::submit_workflow`](crate::services::Pools::submit_workflow); ALREADY_EXISTS if the id is another prompt's, or was that
     /// of a deleted one; INVALID_ARGUMENT if the graph names an upload by its original name.
     pub async fn submit_prompt(
         &self,
@@ -39,21 +39,21 @@ impl Gateway {
         key: String,
         request: Request,
     ) -> Result<(wire::SubmitReply, Prompt), Status> {
-        self.comfy.settled.start(self);
+        self.settled.start(self);
         let chosen = request.prompt_id.clone();
         let job = self.job_for(context, chosen.as_deref(), key)?;
-        let is_retry = self.view().state.job(crate::convert::job_id(&job.job_id)?).is_some();
+        let is_retry = self.replica.state().job(crate::convert::job_id(&job.job_id)?).is_some();
         let request =
             if is_retry { request } else { self.check_upload_names(context, request).await? };
-        let submitted = self.submit_workflow(context, job, pool, request).await;
+        let submitted = self.pools.submit_workflow(context, job, pool, request).await;
         let reply = submitted.map_err(|status| match (&chosen, status.code()) {
             (Some(id), Code::AlreadyExists) => {
                 text::prompt_id_taken(id).status(Code::AlreadyExists)
             }
             _ => status,
         })?;
-        self.catch_up(LogIndex(reply.log_index)).await;
-        let (view, job) = (self.view(), crate::convert::job_id(&reply.job_id)?);
+        self.replica.catch_up(LogIndex(reply.log_index)).await;
+        let (view, job) = (self.replica.view(), crate::convert::job_id(&reply.job_id)?);
         let id = chosen.unwrap_or_else(|| prompt_id::uuid(job));
         let prompt = match view.state.job(job) {
             Some(job) => Prompt::of(job),
@@ -73,12 +73,12 @@ impl Gateway {
         if chosen.is_some_and(|id| !(1..=CHOSEN_BYTES_MAX).contains(&id.len())) {
             return Err(text::prompt_id_invalid(CHOSEN_BYTES_MAX).status(Code::InvalidArgument));
         }
-        let state = self.view().state;
-        let first = chosen.and_then(|id| prompt_id::find(&state, super::tenant_of(context), id));
+        let state = self.replica.state();
+        let first = chosen.and_then(|id| prompt_id::find(&state, context.tenant_of(""), id));
         let (job, idempotency_key) = match first {
             Some(job) => (job.id(), job.submit.idempotency_key.as_deref().unwrap_or("").to_owned()),
             None => {
-                let job = prompt_id::Owner::of(context).mark(self.new_job_id());
+                let job = prompt_id::Owner::of(context).mark(self.admission.new_job_id());
                 (job, chosen.map_or(key, prompt_id::key_for))
             }
         };
@@ -89,7 +89,7 @@ impl Gateway {
     /// oldest that waits, which would be running on a server of its own.
     ///
     /// # Errors
-    /// As [`Gateway::comfy_pool`]; PERMISSION_DENIED if the id is another caller's.
+    /// As [`Pools::comfy_pool`](crate::services::Pools::comfy_pool); PERMISSION_DENIED if the id is another caller's.
     pub async fn interrupt_prompts(
         &self,
         context: &RequestContext,
@@ -112,7 +112,7 @@ impl Gateway {
     /// Cancels prompts of the caller that wait.
     ///
     /// # Errors
-    /// As [`Gateway::interrupt_prompts`].
+    /// As [`Comfy::interrupt_prompts`].
     pub async fn dequeue_prompts(
         &self,
         context: &RequestContext,
@@ -128,7 +128,7 @@ impl Gateway {
     /// Deletes finished prompts of the caller with their files, unless they are kept.
     ///
     /// # Errors
-    /// As [`Gateway::interrupt_prompts`] and [`Gateway::delete_jobs`].
+    /// As [`Comfy::interrupt_prompts`] and [`Jobs::delete_jobs`](crate::services::Jobs::delete_jobs).
     pub async fn delete_prompts(
         &self,
         context: &RequestContext,
@@ -139,7 +139,7 @@ impl Gateway {
         let jobs = self.choose(context, pool, choose).await?;
         for chunk in jobs.chunks(DELETE_JOBS_MAX) {
             let ids = Vec::from_iter(chunk.iter().map(JobId::to_string));
-            self.delete_jobs(context, &ids).await?;
+            self.jobs.delete_jobs(context, &ids).await?;
         }
         Ok(())
     }
@@ -153,13 +153,13 @@ impl Gateway {
     ) -> Result<Vec<JobId>, Status> {
         let scope = self.scope(context, pool).await?;
         let state = self.current_state(context).await?;
-        let _turn = self.reading.lists.of(&context.principal.client).wait().await;
+        let _turn = self.requests.reading.lists.of(&context.principal.client).wait().await;
         beside(move || walk(&state, &scope)).await?
     }
 
     async fn cancel_all(&self, context: &RequestContext, jobs: Vec<JobId>) -> Result<(), Status> {
         let cancel = |job: JobId| async move {
-            match self.cancel(context, &job.to_string(), CancelCause::Requested).await {
+            match self.jobs.cancel(context, &job.to_string(), CancelCause::Requested).await {
                 // It has ended meanwhile.
                 Err(it) if matches!(it.code(), Code::FailedPrecondition | Code::NotFound) => Ok(()),
                 result => result.map(drop),

@@ -1,8 +1,7 @@
 //! Describes one prompt. Its graph and outputs are cached, because clients poll for them.
 
 use super::cache::Cache;
-use super::{files, prompt_id};
-use crate::Gateway;
+use super::{Comfy, files, prompt_id};
 use crate::messages::comfy as text;
 use atelier_engine::pool::workflow_of;
 use atelier_state::{CancelCause, Digest, Job, JobId, LogIndex, Phase};
@@ -104,7 +103,7 @@ impl Submitted {
     }
 }
 
-impl Gateway {
+impl Comfy {
     /// Describes a job that has ended, or that was deleted before its end was seen.
     ///
     /// # Errors
@@ -128,16 +127,16 @@ impl Gateway {
     }
 
     async fn outputs_of(&self, job: &Job) -> Result<Arc<Object>, Status> {
-        let (cache, key) = (&self.comfy.entries.outputs, (job.id(), job.accepted));
+        let (cache, key) = (&self.entries.outputs, (job.id(), job.accepted));
         if let Some(outputs) = cache.get(&key) {
             return Ok(outputs);
         }
-        let (manifest, job) = (self.manifest_of(job).await?, job.clone());
+        let (manifest, job) = (self.results.manifest_of(job).await?, job.clone());
         let render = move || {
             let outputs = manifest.history_outputs(|index, file| files::name(&job, index, file));
             Ok(Object::from_iter(outputs.0.into_iter().map(|(node, it)| (node, raw(&it)))))
         };
-        let outputs = Arc::new(self.beside(render).await?);
+        let outputs = Arc::new(self.requests.beside(render).await?);
         cache.insert(key, outputs.clone(), bytes_of(&outputs));
         Ok(outputs)
     }
@@ -154,18 +153,19 @@ impl Gateway {
         tokio::select! {
             biased;
             () = add => {}
-            () = self.parts.clock.sleep(GRAPHS_WAIT_MAX) => {}
+            () = self.clock.sleep(GRAPHS_WAIT_MAX) => {}
         }
     }
 
     async fn submitted_for(&self, job: &Job) -> Option<Submitted> {
         let workflow = workflow_of(&job.submit.kind, &job.submit.parameters)?;
-        let (cache, digest) = (&self.comfy.entries.requests, workflow.request.parse().ok()?);
+        let (cache, digest) = (&self.entries.requests, workflow.request.parse().ok()?);
         let request = match cache.get(&digest) {
             Some(request) => request,
             None => {
-                let json = self.parts.artifacts.fetch(digest).await.ok()?;
-                let request = Arc::new(self.beside(move || Ok(parse_request(&json))).await.ok()??);
+                let json = self.artifacts.fetch(digest).await.ok()?;
+                let request =
+                    Arc::new(self.requests.beside(move || Ok(parse_request(&json))).await.ok()??);
                 cache.insert(digest, request.clone(), request.bytes);
                 request
             }

@@ -7,12 +7,12 @@
 use super::entries::Ended;
 use super::lists::newest_ended;
 use super::prompt_id::{self, Owner};
-use super::{FINISHED, Scope, UNFINISHED, replay, tenant_of};
+use super::{Comfy, FINISHED, Scope, UNFINISHED, replay};
 use crate::error::unavailable;
 use crate::jobs::notifier::{Sight, WAITS_MAX};
 use crate::limits::fair_semaphore::Share;
 use crate::messages::{comfy as text, errors};
-use crate::{Gateway, JobWaiter, RequestContext, beside, denied};
+use crate::{JobWaiter, RequestContext, beside, denied};
 use atelier_auth::{Denial, Rule};
 use atelier_engine::pool::{NODE_STAGE_PREFIX, workflow_of};
 use atelier_engine::port::{EngineStep, Preview};
@@ -71,7 +71,7 @@ struct Filter {
 }
 
 struct Follower {
-    gateway: Arc<Gateway>,
+    comfy: Arc<Comfy>,
     context: RequestContext,
     filter: Filter,
     /// The index at which the stream began.
@@ -120,13 +120,13 @@ impl Drop for Attempt {
     }
 }
 
-impl Gateway {
+impl Comfy {
     /// Streams the events of every prompt with a `client_id` that is unfinished or submitted from
     /// now on, and the ends that the client may have missed. An empty `pool` stands for all,
     /// because Dify drops the path from its socket's URL.
     ///
     /// # Errors
-    /// As [`Gateway::count_prompts`]. The stream fails when its caller loses access, and when this
+    /// As [`Comfy::count_prompts`]. The stream fails when its caller loses access, and when this
     /// node shuts down or has had no leader for a minute.
     pub async fn follow_prompts(
         self: &Arc<Self>,
@@ -134,22 +134,22 @@ impl Gateway {
         pool: &str,
         client_id: &str,
     ) -> Result<PromptEvents, Status> {
-        self.check_stays()?;
-        self.comfy.settled.start(self);
+        self.requests.check_stays()?;
+        self.settled.start(self);
         let pool = if pool.is_empty() { None } else { Some(self.scope(context, pool).await?.pool) };
-        let (tenant, owner) = (tenant_of(context).to_owned(), Owner::of(context));
+        let (tenant, owner) = (context.tenant_of("").to_owned(), Owner::of(context));
         let filter = Filter { pool, tenant, owner, client_id: client_id.to_owned() };
         let state = self.current_state(context).await?;
         let (opened, unfinished) = (state.applied(), filter.count(&state));
         let sequence = filter.newest_sequence(&state);
-        let turn = self.reading.lists.of(&context.principal.client).wait().await;
+        let turn = self.requests.reading.lists.of(&context.principal.client).wait().await;
         let walker = filter.clone();
         let found = beside(move || walker.accepted_after(&state, &UNFINISHED, 0)).await?;
         drop(turn);
         let rule = Rule::of_http("GET", "/ws").expect("the table has it");
         let identity = context.principal.identity.clone();
         let follower = Follower {
-            gateway: self.clone(),
+            comfy: self.clone(),
             context: context.clone(),
             filter,
             opened,
@@ -163,10 +163,10 @@ impl Gateway {
             events: [PromptEvent::Remaining(unfinished)].into(),
             changes: FuturesUnordered::new(),
             steps: SelectAll::new(),
-            denial: self.authenticator().clone().until_denied(identity, rule).boxed(),
+            denial: self.authenticator.clone().until_denied(identity, rule).boxed(),
             search: std::future::ready(()).boxed(),
-            replay: self.parts.clock.sleep(replay::HOLD),
-            leader_check: self.parts.clock.sleep(LEADER_CHECK),
+            replay: self.clock.sleep(replay::HOLD),
+            leader_check: self.clock.sleep(LEADER_CHECK),
         };
         let next = |mut follower: Follower| async move {
             let event = follower.context.clone().run(follower.next()).await?;
@@ -186,8 +186,8 @@ impl Follower {
                 return Ok(event);
             }
             if let Some(job) = self.ended.pop_front() {
-                let gateway = &self.gateway;
-                let ended = gateway.patiently(&self.context, || gateway.describe_end(&job)).await?;
+                let comfy = &self.comfy;
+                let ended = comfy.patiently(&self.context, || comfy.describe_end(&job)).await?;
                 return Ok(PromptEvent::Ended(Box::new(ended)));
             }
             if let Some(job) = self.found.pop_front() {
@@ -204,7 +204,7 @@ impl Follower {
     }
 
     async fn wait(&mut self) -> Result<(), Status> {
-        let mut closing = self.gateway.parts.closing.clone();
+        let mut closing = self.comfy.closing.clone();
         let closing = async move { closing.wait_for(|is_closing| *is_closing).await.is_ok() };
         tokio::select! {
             biased;
@@ -220,12 +220,12 @@ impl Follower {
     }
 
     fn search(&mut self) {
-        let mut view = self.gateway.parts.log.view();
+        let mut view = self.comfy.replica.log.view();
         let state = view.borrow_and_update().state.clone();
         self.found.extend(self.filter.accepted_after(&state, &PhaseKind::ALL, self.sequence));
         self.sequence = self.sequence.max(self.filter.newest_sequence(&state));
         self.unfinished = self.filter.count(&state);
-        let pause = self.gateway.parts.clock.sleep(SEARCH_PAUSE);
+        let pause = self.comfy.clock.sleep(SEARCH_PAUSE);
         self.search = Box::pin(async move {
             pause.await;
             if view.changed().await.is_err() {
@@ -235,12 +235,12 @@ impl Follower {
     }
 
     fn follow(&mut self, job: Arc<Job>) -> Result<(), Status> {
-        let (id, notifier) = (job.id(), &self.gateway.parts.lookout);
+        let (id, notifier) = (job.id(), &self.comfy.notifier);
         let too_many = || text::socket_follows_too_many(WAITS_MAX).status(Code::ResourceExhausted);
         let share =
             notifier.waits.of(&self.context.principal.client).take(1).ok_or_else(too_many)?;
-        let sight = notifier.watch(id, &self.gateway.view());
-        let mut waiter = self.gateway.waiter(&id.to_string(), false);
+        let sight = notifier.watch(id, &self.comfy.replica.view());
+        let mut waiter = self.comfy.jobs.waiter(&id.to_string(), false);
         // A socket that closes cancels nothing.
         waiter.told();
         // An earlier socket was sent its start.
@@ -253,7 +253,7 @@ impl Follower {
 
     fn examine(&mut self, id: JobId, mut sight: Sight) {
         let Some(mut followed) = self.jobs.remove(&id) else { return };
-        let state = self.gateway.view().state;
+        let state = self.comfy.replica.state();
         // After a purge, another tenant may use the id.
         let current = state.job_shared(id).filter(|job| job.accepted == followed.job.accepted);
         let is_over = current.is_none_or(|job| job.phase.is_terminal());
@@ -280,9 +280,8 @@ impl Follower {
     }
 
     fn follow_steps(&mut self, job: JobId, lease: &Lease) -> Attempt {
-        let (progress, token, node) =
-            (self.gateway.parts.progress.clone(), lease.token, lease.node);
-        let (clock, [first, again]) = (self.gateway.parts.clock.clone(), STEPS_PAUSES);
+        let (progress, token, node) = (self.comfy.progress.clone(), lease.token, lease.node);
+        let (clock, [first, again]) = (self.comfy.clock.clone(), STEPS_PAUSES);
         let pauses = stream::iter([first]).chain(stream::repeat(again));
         let opens = pauses.then(move |pause| clock.sleep(pause));
         let steps = opens.flat_map(move |()| progress.follow(job, token, node, true));
@@ -317,28 +316,28 @@ impl Follower {
 
     async fn replay(&mut self) -> Result<(), Status> {
         self.replay = std::future::pending().boxed();
-        let (gateway, filter, opened) = (self.gateway.clone(), self.filter.clone(), self.opened);
+        let (comfy, filter, opened) = (self.comfy.clone(), self.filter.clone(), self.opened);
         let followed = Vec::from_iter(self.jobs.values().map(|it| it.job.clone()));
-        let _turn = gateway.reading.lists.of(&self.context.principal.client).wait().await;
-        let (state, now_ms) = (gateway.view().state, gateway.parts.clock.wall_ms());
+        let _turn = comfy.requests.reading.lists.of(&self.context.principal.client).wait().await;
+        let (state, now_ms) = (comfy.replica.state(), comfy.clock.wall_ms());
         let walk = move || {
             let mut jobs = filter.ended_recently(&state, now_ms);
             jobs.extend(followed);
             replay::missed(jobs, opened, now_ms)
         };
         let mut missed = beside(walk).await?;
-        missed.retain(|job| gateway.comfy.delivered.get(&job.id()).is_none());
+        missed.retain(|job| comfy.delivered.get(&job.id()).is_none());
         self.ended.extend(missed);
         Ok(())
     }
 
     fn check_leader(&mut self) -> Result<(), Status> {
-        self.leader_check = self.gateway.parts.clock.sleep(LEADER_CHECK);
-        let is_led = self.gateway.parts.log.status().borrow().is_led();
+        self.leader_check = self.comfy.clock.sleep(LEADER_CHECK);
+        let is_led = self.comfy.replica.log.status().borrow().is_led();
         self.leaderless_checks = if is_led { 0 } else { self.leaderless_checks + 1 };
         match self.leaderless_checks < LEADERLESS_CHECKS_MAX {
             true => Ok(()),
-            false => Err(self.gateway.may_be_stale()),
+            false => Err(self.comfy.replica.may_be_stale()),
         }
     }
 }

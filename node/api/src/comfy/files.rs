@@ -1,9 +1,9 @@
 //! Names the files of a result `JOB-INDEX.EXT`, and finds results and uploads by their names.
 
-use super::tenant_of;
+use super::Comfy;
 use crate::error::not_fetched;
 use crate::messages::comfy as text;
-use crate::{Gateway, RequestContext, visible_job};
+use crate::{RequestContext, visible_job};
 use atelier_artifacts::FetchError;
 use atelier_state::{Digest, Job, JobId, State};
 use atelier_workflow::{InputName, OutputFile, media};
@@ -28,7 +28,7 @@ pub(super) fn name(job: &Job, index: usize, file: &OutputFile) -> String {
     format!("{}-{index}.{}", job.id(), extension.as_deref().unwrap_or(media::extension(stored)))
 }
 
-impl Gateway {
+impl Comfy {
     /// Finds a file by the name that the history or an upload gave it.
     ///
     /// # Errors
@@ -40,7 +40,7 @@ impl Gateway {
     ) -> Result<StoredFile, Status> {
         if let Some(upload) = InputName::parse(name) {
             let digest = upload.digest.parse().map_err(|_| not_found(name))?;
-            let bytes = self.artifact_bytes(&upload.digest).await;
+            let bytes = self.results.artifact_bytes(&upload.digest).await;
             return Ok(StoredFile { digest, bytes, upload: Some(upload) });
         }
         let (job, index) = parse(name).ok_or_else(|| not_found(name))?;
@@ -48,7 +48,7 @@ impl Gateway {
             let file = visible_job(state, &context.principal.identity, job)?.files().get(index)?;
             Some(StoredFile { digest: file.digest, bytes: file.bytes, upload: None })
         };
-        if let Some(file) = find(&self.view().state) {
+        if let Some(file) = find(&self.replica.state()) {
             return Ok(file);
         }
         find(&self.current_state(context).await?).ok_or_else(|| not_found(name))
@@ -57,7 +57,7 @@ impl Gateway {
     /// Reads a file. The transport reserves the response budget.
     ///
     /// # Errors
-    /// As [`Gateway::find_named_file`] and [`Gateway::read_artifact`].
+    /// As [`Comfy::find_named_file`] and [`Results::read_artifact`](crate::services::Results::read_artifact).
     pub async fn read_named_file(
         &self,
         context: &RequestContext,
@@ -65,14 +65,13 @@ impl Gateway {
     ) -> Result<Bytes, Status> {
         let Some(upload) = &file.upload else {
             let digest = file.digest.to_string();
-            return self.patiently(context, || self.read_artifact(context, &digest)).await;
+            return self.patiently(context, || self.results.read_artifact(context, &digest)).await;
         };
-        let content =
-            self.parts.artifacts.fetch(file.digest).await.map_err(|error| match error {
-                FetchError::NotFound(_) => not_found(&upload.to_string()),
-                error => not_fetched(error),
-            })?;
-        let proof = self.proof_of(tenant_of(context), content.clone()).await?;
+        let content = self.artifacts.fetch(file.digest).await.map_err(|error| match error {
+            FetchError::NotFound(_) => not_found(&upload.to_string()),
+            error => not_fetched(error),
+        })?;
+        let proof = self.inputs.proof_of(context.tenant_of(""), content.clone()).await?;
         (proof == upload.proof).then_some(content).ok_or_else(|| not_found(&upload.to_string()))
     }
 }

@@ -7,9 +7,9 @@
 
 use super::entries::{Ended, Prompt};
 use super::settled::Since;
-use super::{FINISHED, Scope, UNFINISHED, prompt_id};
+use super::{Comfy, FINISHED, Scope, UNFINISHED, prompt_id};
 use crate::limits::fair_semaphore::Share;
-use crate::{Gateway, RequestContext, beside};
+use crate::{RequestContext, beside};
 use atelier_state::lists::PhaseKind;
 use atelier_state::{Job, JobId, LogIndex, State};
 use futures_util::future::join_all;
@@ -61,11 +61,11 @@ pub struct HistoryPage {
     pub offset: Option<usize>,
 }
 
-impl Gateway {
+impl Comfy {
     /// Counts the unfinished prompts of the caller's tenant.
     ///
     /// # Errors
-    /// As [`Gateway::comfy_pool`]; UNAVAILABLE if there is no leader until the deadline.
+    /// As [`Pools::comfy_pool`](crate::services::Pools::comfy_pool); UNAVAILABLE if there is no leader until the deadline.
     pub async fn count_prompts(
         &self,
         context: &RequestContext,
@@ -79,17 +79,17 @@ impl Gateway {
     /// Lists the unfinished prompts of the caller's tenant.
     ///
     /// # Errors
-    /// As [`Gateway::count_prompts`].
+    /// As [`Comfy::count_prompts`].
     pub async fn read_prompt_queue(
         &self,
         context: &RequestContext,
         pool: &str,
     ) -> Result<Queue, Status> {
         // From the request's arrival, however long it then waits for a leader.
-        let since = self.comfy.settled.since(self.parts.clock.as_ref());
+        let since = self.settled.since(self.clock.as_ref());
         let scope = self.scope(context, pool).await?;
         let state = self.current_state(context).await?;
-        let turn = self.reading.lists.of(&context.principal.client).wait().await;
+        let turn = self.requests.reading.lists.of(&context.principal.client).wait().await;
         let walk = move || {
             let (running, pending) = queue_of(&state, &scope, since);
             let first = running.iter().chain(&pending).take(ENTRIES_MAX);
@@ -107,7 +107,7 @@ impl Gateway {
     /// Lists finished prompts of the caller's tenant.
     ///
     /// # Errors
-    /// As [`Gateway::count_prompts`].
+    /// As [`Comfy::count_prompts`].
     pub async fn read_prompt_history(
         &self,
         context: &RequestContext,
@@ -119,7 +119,7 @@ impl Gateway {
             Some(id) => Vec::from_iter(self.history_entry(context, &scope, &id).await?),
             None => self.history_page(context, scope, page).await?,
         };
-        let turn = self.reading.lists.of(&context.principal.client).wait().await;
+        let turn = self.requests.reading.lists.of(&context.principal.client).wait().await;
         Ok(History { entries, _turn: turn })
     }
 
@@ -133,7 +133,7 @@ impl Gateway {
             prompt_id::find(state, &scope.tenant, id).filter(|it| it.phase.is_terminal()).cloned()
         };
         // An end is final, so only its absence needs the leader.
-        let mut job = finished(&self.view().state);
+        let mut job = finished(&self.replica.state());
         if job.is_none() {
             job = finished(&self.current_state(context).await?);
         }
@@ -150,8 +150,8 @@ impl Gateway {
         page: HistoryPage,
     ) -> Result<Vec<Ended>, Status> {
         let state = self.current_state(context).await?;
-        let turn = self.reading.lists.of(&context.principal.client).wait().await;
-        let now_ms = self.parts.clock.wall_ms();
+        let turn = self.requests.reading.lists.of(&context.principal.client).wait().await;
+        let now_ms = self.clock.wall_ms();
         let walk = move || {
             let jobs = page_of(&state, &scope, &page, now_ms);
             Vec::from_iter(jobs.into_iter().filter_map(|it| state.job_shared(it.id()).cloned()))
@@ -173,7 +173,7 @@ impl Gateway {
         tokio::select! {
             biased;
             ended = self.describe_end(job) => Some((ended.ok()?, job)),
-            () = self.parts.clock.sleep(OUTPUTS_WAIT_MAX) => None,
+            () = self.clock.sleep(OUTPUTS_WAIT_MAX) => None,
         }
     }
 }

@@ -8,8 +8,8 @@
 //! - the client has submitted another prompt since. If its prompts overlap, it may have done that
 //!   while it was disconnected, so this counts only for older ends.
 
+use super::Comfy;
 use super::cache::Cache;
-use crate::Gateway;
 use atelier_state::{Job, JobId, LogIndex};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,10 +24,10 @@ const OVERLAPPING_AGE_MS_MAX: u64 = 30_000;
 /// The jobs whose ends clients have acknowledged; about 16,000.
 pub(super) type Delivered = Cache<JobId, (), { 4 * 1024 * 1024 }>;
 
-impl Gateway {
+impl Comfy {
     /// Notes that a socket's client has received the ends of some jobs.
     pub fn note_ends_delivered(&self, jobs: impl IntoIterator<Item = JobId>) {
-        jobs.into_iter().for_each(|job| self.comfy.delivered.insert(job, (), 0));
+        jobs.into_iter().for_each(|job| self.delivered.insert(job, (), 0));
     }
 }
 

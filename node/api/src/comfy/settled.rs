@@ -3,7 +3,7 @@
 //! A job's `finished_ms` would not do: it comes from the worker's clock, and from before an
 //! election that may have delayed the commit.
 
-use crate::Gateway;
+use super::Comfy;
 use atelier_ports::view::View;
 use atelier_ports::{Clock, tasks};
 use atelier_state::{Job, LogIndex};
@@ -31,10 +31,10 @@ pub(super) enum Since {
 }
 
 impl Settled {
-    pub(super) fn start(&self, gateway: &Gateway) {
+    pub(super) fn start(&self, comfy: &Comfy) {
         self.0.get_or_init(|| {
             let (sender, receiver) = watch::channel(None);
-            let task = follow(gateway.parts.log.view(), gateway.parts.clock.clone(), sender);
+            let task = follow(comfy.replica.log.view(), comfy.clock.clone(), sender);
             (receiver, AbortOnDropHandle::new(tasks::spawn(task)))
         });
     }

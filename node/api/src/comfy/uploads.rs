@@ -4,10 +4,10 @@
 //! its own older file of that name, and succeed. Only the node that took the upload knows the name.
 //! It refuses the graph, because a substitution would make the result depend on the node.
 
+use super::Comfy;
 use super::cache::Cache;
-use super::tenant_of;
+use crate::RequestContext;
 use crate::messages::comfy as text;
-use crate::{Gateway, RequestContext};
 use atelier_proto::client::v1 as wire;
 use atelier_workflow::{InputName, Request};
 use bytes::Bytes;
@@ -23,25 +23,25 @@ const PATH_BYTES_MAX: usize = 512;
 /// The new name and the time of recent uploads, by tenant and original name.
 pub(super) type Renamed = Cache<(String, String), (String, Duration), { 1024 * 1024 }>;
 
-impl Gateway {
+impl Comfy {
     /// Stores a file for a prompt, and remembers its original name.
     ///
     /// # Errors
-    /// As [`Gateway::put_input`].
+    /// As [`Inputs::put_input`](crate::services::Inputs::put_input).
     pub async fn put_prompt_input(
         &self,
         context: &RequestContext,
         file_name: &str,
         content: Bytes,
     ) -> Result<wire::Input, Status> {
-        let input = self.put_input(context, "", file_name, content).await?;
+        let input = self.inputs.put_input(context, "", file_name, content).await?;
         let original = without_folders(file_name);
         // A name without an extension, such as `image`, may also be the value of an option.
         let is_distinct = original.contains('.') && InputName::parse(original).is_none();
         if is_distinct && original.len() <= PATH_BYTES_MAX {
-            let key = (tenant_of(context).to_owned(), original.to_owned());
+            let key = (context.tenant_of("").to_owned(), original.to_owned());
             let bytes = 2 * (key.0.len() + key.1.len()) + input.name.len();
-            self.comfy.renamed.insert(key, (input.name.clone(), self.parts.clock.now()), bytes);
+            self.renamed.insert(key, (input.name.clone(), self.clock.now()), bytes);
         }
         Ok(input)
     }
@@ -52,10 +52,11 @@ impl Gateway {
         context: &RequestContext,
         request: Request,
     ) -> Result<Request, Status> {
-        let (names, request) = self.beside(move || Ok((file_names(&request), request))).await?;
-        let (tenant, now) = (tenant_of(context), self.parts.clock.now());
+        let (names, request) =
+            self.requests.beside(move || Ok((file_names(&request), request))).await?;
+        let (tenant, now) = (context.tenant_of(""), self.clock.now());
         for original in &names {
-            if let Some((name, at)) = self.comfy.renamed.get(&(tenant.to_owned(), original.clone()))
+            if let Some((name, at)) = self.renamed.get(&(tenant.to_owned(), original.clone()))
                 && now.saturating_sub(at) < AGE_MAX
                 && !names.contains(&name)
             {

@@ -1,33 +1,33 @@
 //! The checks of the backups in a directory and in object storage.
 
-use super::FILE_SYSTEM_MAX;
-use crate::Gateway;
+use super::{Diagnostics, FILE_SYSTEM_MAX};
 use atelier_health::{Message, passed, text, warning};
 use atelier_ports::backups::{Notices, Standing};
 use atelier_proto::client::v1 as wire;
 
-impl Gateway {
+impl Diagnostics {
     pub(super) async fn check_backups(&self) -> Vec<wire::Finding> {
         let in_directory = async {
-            let backups = self.parts.backups.as_ref()?;
+            let backups = self.directory_backups.as_ref()?;
             let place = backups.directory().display().to_string();
             let hangs = || Err(text::path_hangs(&place).to_string());
-            let read = self.within(FILE_SYSTEM_MAX, backups.refresh()).await.unwrap_or_else(hangs);
+            let read =
+                self.clock.timeout(FILE_SYSTEM_MAX, backups.refresh()).await.unwrap_or_else(hangs);
             let (mut standing, is_late) = backups.standing();
             standing.failed = read.err().or(standing.failed);
             let newest = newest(
                 &place,
                 (standing, is_late),
                 text::fix_backup_directory(),
-                self.parts.clock.wall_ms(),
+                self.clock.wall_ms(),
             );
             Some([vec![newest], notices(&place, backups.notices())].concat())
         };
         let in_bucket = async {
-            let backups = self.parts.bucket_backups.as_ref()?;
+            let backups = self.bucket_backups.as_ref()?;
             // A slow bucket leaves the last known status.
-            self.within(FILE_SYSTEM_MAX, backups.refresh()).await;
-            let (place, now_ms) = (backups.location(), self.parts.clock.wall_ms());
+            self.clock.timeout(FILE_SYSTEM_MAX, backups.refresh()).await;
+            let (place, now_ms) = (backups.location(), self.clock.wall_ms());
             let newest = newest(place, backups.standing(), text::fix_backup_storage(), now_ms);
             Some([vec![newest], notices(place, backups.notices())].concat())
         };

@@ -1,8 +1,8 @@
 //! Gathers the facts about the whole cluster for the health rules. Needs no leader.
 
-use super::unreachable;
+use super::{Diagnostics, unreachable};
 use crate::messages::errors;
-use crate::{Gateway, RequestContext, convert, models, regions};
+use crate::{RequestContext, convert, models, regions};
 use atelier_auth::Permission;
 use atelier_health::{Facts, Message, Unformed, Visit, text, thresholds, warning};
 use atelier_ports::RaftStatus;
@@ -21,7 +21,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 const _: () = assert!(thresholds::WORKERS_MAX == WORKERS_MAX);
 
-impl Gateway {
+impl Diagnostics {
     /// Returns the findings of every member, this node first. Its reply also has those about the
     /// whole cluster. The transport records the metrics.
     pub async fn diagnose_all(&self, context: &RequestContext) -> Vec<wire::ExamineReply> {
@@ -47,7 +47,7 @@ impl Gateway {
         &self,
         node: NodeId,
     ) -> Result<wire::ExamineReply, Status> {
-        let status = self.raft_status();
+        let status = self.replica.raft_status();
         let Some(address) = status.addresses.get(&node) else {
             return Err(errors::member_not_found(node).status(Code::NotFound));
         };
@@ -56,13 +56,13 @@ impl Gateway {
     }
 
     async fn facts(&self, context: &RequestContext) -> Facts {
-        let status = self.raft_status();
+        let status = self.replica.raft_status();
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
         let others = others.take(NODES_MAX).map(|(node, address)| self.visit_other(*node, address));
         let (own, others, copies, mut facts) = tokio::join!(
             self.visit(status.node, async { Ok(self.examine_self().await) }),
             join_all(others),
-            self.within(DEADLINE, self.polled_copy_findings()),
+            self.clock.timeout(DEADLINE, self.inventory.polled_copy_findings()),
             self.replicated_facts(context),
         );
         facts.visits = [own].into_iter().chain(others).collect();
@@ -76,16 +76,16 @@ impl Gateway {
 
     /// Reads what the caller could also read from other routes.
     async fn replicated_facts(&self, context: &RequestContext) -> Facts {
-        let opinions = self.parts.leader.opinions(LEADER_TIMEOUT);
-        let opinions = match tokio::join!(opinions, self.catch_up_briefly()) {
+        let opinions = self.replica.leader.opinions(LEADER_TIMEOUT);
+        let opinions = match tokio::join!(opinions, self.replica.catch_up_briefly()) {
             (Ok(opinions), ()) => opinions,
-            (Err(_), ()) => self.opinions().await,
+            (Err(_), ()) => self.replica.opinions().await,
         };
         let alive: BTreeSet<NodeId> =
             opinions.iter().filter_map(|(node, it)| it.alive.then_some(*node)).collect();
-        let (state, raft) = (self.view().state, self.raft_status());
+        let (state, raft) = (self.replica.state(), self.replica.raft_status());
         let mut facts = Facts::default();
-        facts.now_ms = self.parts.clock.wall_ms();
+        facts.now_ms = self.clock.wall_ms();
         facts.members = convert::members(&raft, &state, &opinions);
         facts.models = Some(models::reply::models(&state, &alive));
         facts.regions = Some(regions::reply::of(&state, &raft, &alive));
@@ -97,7 +97,7 @@ impl Gateway {
             facts.history = convert::settings_history(&state).versions;
         }
         if state.features() >= features::FLEET {
-            facts.scaling = self.read_scaling(context).await.ok();
+            facts.scaling = self.usage.read_scaling(context).await.ok();
         }
         facts.keys = self.visible_keys(context).await;
         facts
@@ -106,18 +106,18 @@ impl Gateway {
     /// Only an admin sees all keys, and only on a node that cannot have missed a revocation.
     async fn visible_keys(&self, context: &RequestContext) -> Option<wire::ListKeysReply> {
         let is_admin = context.principal.identity.may(Permission::Admin);
-        if is_admin && self.authenticator().check_current().is_ok() {
+        if is_admin && self.authenticator.check_current().is_ok() {
             let stale = RequestContext { allows_stale: true, ..context.clone() };
-            return self.read_keys(&stale).await.ok();
+            return self.access.read_keys(&stale).await.ok();
         }
-        let wire::WhoAmIReply { key, anonymous, .. } = self.read_identity(context);
+        let wire::WhoAmIReply { key, anonymous, .. } = self.access.read_identity(context);
         Some(wire::ListKeysReply { keys: Vec::from_iter(key), anonymous })
     }
 
     async fn visit_other(&self, node: NodeId, address: &str) -> Visit {
         let ask = async {
             let invalid = |error| (text::peer_address_invalid(error), text::fix_advertise());
-            let mut peer = self.parts.leader.lines.front(address).map_err(invalid)?;
+            let mut peer = self.replica.leader.lines.front(address).map_err(invalid)?;
             let reply = peer.examine(Request::new(wire::ExamineRequest::default())).await;
             reply.map(tonic::Response::into_inner).map_err(|error| unreachable(address, &error))
         };
@@ -130,8 +130,8 @@ impl Gateway {
         node: NodeId,
         examination: impl Future<Output = Result<wire::ExamineReply, (Message, Message)>>,
     ) -> Visit {
-        match self.within(DEADLINE, examination).await {
-            Some(Ok(reply)) => Visit::new(node.0, reply, self.parts.clock.own_wall_ms()),
+        match self.clock.timeout(DEADLINE, examination).await {
+            Some(Ok(reply)) => Visit::new(node.0, reply, self.clock.own_wall_ms()),
             Some(Err((found, fix))) => Visit::failed(node.0, found, fix),
             None => {
                 let found = text::examination_timed_out(DEADLINE.as_secs());

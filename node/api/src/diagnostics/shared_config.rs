@@ -1,8 +1,7 @@
 //! Checks the configuration that all nodes must share: that it is the same everywhere, and that its
 //! Raft timing allows for the round trips between the nodes.
 
-use super::GREET_MAX;
-use crate::Gateway;
+use super::{Diagnostics, GREET_MAX};
 use atelier_health::node::{differences, timing};
 use atelier_ports::{Purpose, RaftStatus};
 use atelier_proto::client::v1 as wire;
@@ -27,10 +26,10 @@ pub struct SharedConfig {
     pub heartbeat_timeout: Duration,
 }
 
-impl Gateway {
+impl Diagnostics {
     /// Returns a finding for each key in which this node differs, and for each member too far away.
     pub(super) async fn check_shared_config(&self, status: &RaftStatus) -> Vec<wire::Finding> {
-        let own = &self.parts.examined.shared_config;
+        let own = &self.examined.shared_config;
         if own.values.is_empty() {
             return Vec::new();
         }
@@ -53,17 +52,18 @@ impl Gateway {
         node: NodeId,
         address: &str,
     ) -> Option<(NodeId, Values, Duration)> {
-        let mut peer = self.parts.leader.lines.peer(address, Purpose::Control).ok()?;
+        let mut peer = self.replica.leader.lines.peer(address, Purpose::Control).ok()?;
         let (mut values, mut fastest) = (Values::new(), Duration::MAX);
         for _ in 0..SAMPLES {
-            let mut request = Request::new(GreetRequest { cluster: self.cluster(), node: own.0 });
+            let mut request =
+                Request::new(GreetRequest { cluster: self.replica.cluster(), node: own.0 });
             request.set_timeout(GREET_MAX);
-            let start = self.parts.clock.now();
+            let start = self.clock.now();
             let reply = peer.greet(request).await.ok()?.into_inner();
-            if reply.node != node.0 || reply.cluster != self.cluster() {
+            if reply.node != node.0 || reply.cluster != self.replica.cluster() {
                 return None;
             }
-            fastest = fastest.min(self.parts.clock.now().saturating_sub(start));
+            fastest = fastest.min(self.clock.now().saturating_sub(start));
             values = reply.shared_config.into_iter().collect();
         }
         Some((node, values, fastest))

@@ -15,14 +15,14 @@ impl Auth for Gateway {
         &self,
         request: Request<wire::WhoAmIRequest>,
     ) -> Result<Response<wire::WhoAmIReply>, Status> {
-        Ok(Response::new(self.read_identity(&self.context_of(&request))))
+        Ok(Response::new(self.access.read_identity(&self.context_of(&request))))
     }
 
     async fn list_keys(
         &self,
         request: Request<wire::ListKeysRequest>,
     ) -> Result<Response<wire::ListKeysReply>, Status> {
-        let mut reply = self.read_keys(&self.context_of(&request)).await?;
+        let mut reply = self.access.read_keys(&self.context_of(&request)).await?;
         if !request.metadata().contains_key(WITH_WORKER_KEYS) {
             reply.keys.retain(|key| key.role != WORKER_ROLE);
         }
@@ -33,21 +33,28 @@ impl Auth for Gateway {
         &self,
         request: Request<wire::CreateKeyRequest>,
     ) -> Result<Response<wire::Key>, Status> {
-        self.add_key(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.access
+            .add_key(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn revoke_key(
         &self,
         request: Request<wire::RevokeKeyRequest>,
     ) -> Result<Response<wire::Key>, Status> {
-        self.remove_key(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.access
+            .remove_key(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn set_anonymous(
         &self,
         request: Request<wire::SetAnonymousRequest>,
     ) -> Result<Response<wire::SetAnonymousReply>, Status> {
-        self.change_anonymous(&self.context_of(&request), request.into_inner())
+        self.access
+            .change_anonymous(&self.context_of(&request), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -57,7 +64,10 @@ impl Auth for Gateway {
         request: Request<wire::CreateKeyRequest>,
     ) -> Result<Response<wire::Key>, Status> {
         let (context, credential) = (self.context_of(&request), credential_of(&request).to_owned());
-        self.recover_admin_key(&context, &credential, request.into_inner()).await.map(Response::new)
+        self.access
+            .recover_admin_key(&context, &credential, request.into_inner())
+            .await
+            .map(Response::new)
     }
 }
 
@@ -68,9 +78,9 @@ impl Credentials for Gateway {
         request: Request<InspectRequest>,
     ) -> Result<Response<InspectReply>, Status> {
         // Once this node has the admin key, it no longer trusts an open policy while it is cut off.
-        self.know_the_newest(CATCH_UP_MAX).await?;
+        self.replica.know_the_newest(CATCH_UP_MAX).await?;
         let same_token = self.authenticator().is_node_credential(credential_of(&request));
-        Ok(Response::new(self.inspection(same_token)))
+        Ok(Response::new(self.access.inspection(same_token)))
     }
 }
 

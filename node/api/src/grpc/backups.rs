@@ -11,7 +11,8 @@ impl Backups for Gateway {
         &self,
         request: Request<wire::StartBackupRequest>,
     ) -> Result<Response<wire::StartBackupReply>, Status> {
-        self.queue_backup(&self.context_of(&request), request.get_ref().full)
+        self.backups
+            .queue_backup(&self.context_of(&request), request.get_ref().full)
             .await
             .map(Response::new)
     }
@@ -20,7 +21,8 @@ impl Backups for Gateway {
         &self,
         request: Request<wire::WaitBackupRequest>,
     ) -> Result<Response<wire::WaitBackupReply>, Status> {
-        self.await_backup(&self.context_of(&request), request.get_ref().ticket)
+        self.backups
+            .await_backup(&self.context_of(&request), request.get_ref().ticket)
             .await
             .map(Response::new)
     }
@@ -29,7 +31,8 @@ impl Backups for Gateway {
         &self,
         request: Request<wire::ListBackupsRequest>,
     ) -> Result<Response<wire::ListBackupsReply>, Status> {
-        self.read_backups(&self.context_of(&request), request.get_ref().storage)
+        self.backups
+            .read_backups(&self.context_of(&request), request.get_ref().storage)
             .await
             .map(Response::new)
     }

@@ -12,14 +12,15 @@ impl Fleet for Gateway {
         &self,
         request: Request<wire::GetScalingRequest>,
     ) -> Result<Response<wire::Scaling>, Status> {
-        self.read_scaling(&self.context_of(&request)).await.map(Response::new)
+        self.usage.read_scaling(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn get_usage(
         &self,
         request: Request<wire::GetUsageRequest>,
     ) -> Result<Response<wire::GetUsageReply>, Status> {
-        let listed = self.read_usage(&self.context_of(&request), request.into_inner()).await?;
+        let listed =
+            self.usage.read_usage(&self.context_of(&request), request.into_inner()).await?;
         Ok(self.respond(listed))
     }
 }
@@ -30,6 +31,6 @@ impl WorkerTokens for Gateway {
         &self,
         request: Request<wire::GetWorkerAccessRequest>,
     ) -> Result<Response<wire::WorkerAccess>, Status> {
-        self.read_worker_access(&self.context_of(&request)).await.map(Response::new)
+        self.access.read_worker_access(&self.context_of(&request)).await.map(Response::new)
     }
 }

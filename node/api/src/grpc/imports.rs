@@ -12,6 +12,6 @@ impl Imports for Gateway {
         request: Request<Streaming<wire::ArtifactChunk>>,
     ) -> Result<Response<wire::ImportedParameters>, Status> {
         let context = self.context_of(&request);
-        self.import_chunks(&context, request.into_inner()).await.map(Response::new)
+        self.imports.import_chunks(&context, request.into_inner()).await.map(Response::new)
     }
 }

@@ -12,6 +12,6 @@ impl Inventory for Gateway {
         request: Request<wire::GetInventoryRequest>,
     ) -> Result<Response<wire::InventoryReport>, Status> {
         let context = self.context_of(&request);
-        self.read_inventory(&context, request.into_inner()).await.map(Response::new)
+        self.inventory.read_inventory(&context, request.into_inner()).await.map(Response::new)
     }
 }

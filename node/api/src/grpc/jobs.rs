@@ -16,7 +16,7 @@ impl Jobs for Gateway {
         let (context, request) = (self.context_of(&request), request.into_inner());
         let filter = JobFilter::new(filled(&request.tenant), None, filled(&request.search));
         let list = request.list.unwrap_or_default();
-        Ok(self.respond(Gateway::search_jobs(self, &context, list, filter).await?))
+        Ok(self.respond(self.jobs.search_jobs(&context, list, filter).await?))
     }
 
     async fn list_kept_jobs(
@@ -26,13 +26,14 @@ impl Jobs for Gateway {
         let (context, request) = (self.context_of(&request), request.into_inner());
         let (limit, after) = ((request.limit > 0).then_some(request.limit), filled(&request.after));
         let search = filled(&request.search);
-        let page = self.search_kept_jobs(&context, limit, after, request.purged, search).await?;
+        let page =
+            self.archive.search_kept_jobs(&context, limit, after, request.purged, search).await?;
         let list = wire::ListKeptJobsReply {
             jobs: page.jobs,
             damaged: texts(&page.damaged),
             next: page.next.map(|id| id.to_string()).unwrap_or_default(),
         };
-        let share = context.run(self.room_for(list.encoded_len() as u64)).await?;
+        let share = context.run(self.requests.room_for(list.encoded_len() as u64)).await?;
         Ok(self.respond(Listed { list, share }))
     }
 
@@ -41,7 +42,7 @@ impl Jobs for Gateway {
         request: Request<wire::GetWebhookSecretRequest>,
     ) -> Result<Response<wire::WebhookSecret>, Status> {
         let context = self.context_of(&request);
-        self.webhook_secret(&context, &request.get_ref().tenant).await.map(Response::new)
+        self.webhooks.webhook_secret(&context, &request.get_ref().tenant).await.map(Response::new)
     }
 
     async fn redeliver_webhook(
@@ -49,7 +50,7 @@ impl Jobs for Gateway {
         request: Request<wire::RedeliverWebhookRequest>,
     ) -> Result<Response<wire::Job>, Status> {
         let context = self.context_of(&request);
-        self.redeliver(&context, &request.get_ref().job_id).await.map(Response::new)
+        self.webhooks.redeliver(&context, &request.get_ref().job_id).await.map(Response::new)
     }
 
     async fn delete_jobs(
@@ -57,7 +58,7 @@ impl Jobs for Gateway {
         request: Request<wire::DeleteJobsRequest>,
     ) -> Result<Response<wire::DeleteJobsReply>, Status> {
         let context = self.context_of(&request);
-        let outcome = Gateway::delete_jobs(self, &context, &request.get_ref().job_ids).await?;
+        let outcome = self.jobs.delete_jobs(&context, &request.get_ref().job_ids).await?;
         Ok(Response::new(wire::DeleteJobsReply {
             deleted: texts(&outcome.deleted),
             kept: texts(&outcome.kept),

@@ -13,7 +13,8 @@ impl Models for Gateway {
         &self,
         request: Request<wire::GetModelsRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.read_models_of(&self.context_of(&request), roster_of(&request))
+        self.models
+            .read_models_of(&self.context_of(&request), roster_of(&request))
             .await
             .map(Response::new)
     }
@@ -22,7 +23,8 @@ impl Models for Gateway {
         &self,
         request: Request<wire::AdoptModelRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.adopt_version(&self.context_of(&request), request.into_inner())
+        self.models
+            .adopt_version(&self.context_of(&request), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -31,7 +33,8 @@ impl Models for Gateway {
         &self,
         request: Request<wire::BeginUploadRequest>,
     ) -> Result<Response<wire::BeginUploadReply>, Status> {
-        self.begin_file_upload(&self.context_of(&request), request.into_inner())
+        self.models
+            .begin_file_upload(&self.context_of(&request), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -40,21 +43,28 @@ impl Models for Gateway {
         &self,
         request: Request<wire::PutPieceRequest>,
     ) -> Result<Response<wire::PutPieceReply>, Status> {
-        self.store_piece(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.models
+            .store_piece(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn add_model(
         &self,
         request: Request<wire::AddModelRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.add_version(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.models
+            .add_version(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn remove_model(
         &self,
         request: Request<wire::RemoveModelRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.remove_version(&self.context_of(&request), request.into_inner())
+        self.models
+            .remove_version(&self.context_of(&request), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -63,7 +73,8 @@ impl Models for Gateway {
         &self,
         request: Request<wire::StartRolloutRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.start_rollout(&self.context_of(&request), request.into_inner())
+        self.models
+            .start_rollout(&self.context_of(&request), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -72,7 +83,8 @@ impl Models for Gateway {
         &self,
         request: Request<wire::PromoteRolloutRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.promote_rollout(&self.context_of(&request), request.into_inner())
+        self.models
+            .promote_rollout(&self.context_of(&request), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -81,14 +93,18 @@ impl Models for Gateway {
         &self,
         request: Request<wire::RollBackRequest>,
     ) -> Result<Response<wire::ModelsReply>, Status> {
-        self.roll_back(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.models
+            .roll_back(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn list_loras(
         &self,
         request: Request<wire::ListLorasRequest>,
     ) -> Result<Response<wire::ListLorasReply>, Status> {
-        self.read_loras(&self.context_of(&request), request.get_ref().refresh)
+        self.adapters
+            .read_loras(&self.context_of(&request), request.get_ref().refresh)
             .await
             .map(Response::new)
     }
@@ -97,7 +113,8 @@ impl Models for Gateway {
         &self,
         request: Request<wire::AddLoraRequest>,
     ) -> Result<Response<wire::ListLorasReply>, Status> {
-        self.register_lora(&self.context_of(&request), request.into_inner())
+        self.adapters
+            .register_lora(&self.context_of(&request), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -106,7 +123,8 @@ impl Models for Gateway {
         &self,
         request: Request<wire::RemoveLoraRequest>,
     ) -> Result<Response<wire::ListLorasReply>, Status> {
-        self.unregister_lora(&self.context_of(&request), request.into_inner())
+        self.adapters
+            .unregister_lora(&self.context_of(&request), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -118,7 +136,7 @@ impl ControlNets for Gateway {
         &self,
         request: Request<wire::ListControlNetsRequest>,
     ) -> Result<Response<wire::ControlNetsReply>, Status> {
-        self.read_controlnets(&self.context_of(&request)).await.map(Response::new)
+        self.adapters.read_controlnets(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn add_control_net(
@@ -126,7 +144,7 @@ impl ControlNets for Gateway {
         request: Request<wire::AddControlNetRequest>,
     ) -> Result<Response<wire::ControlNetsReply>, Status> {
         let context = self.context_of(&request);
-        self.register_controlnet(&context, request.into_inner()).await.map(Response::new)
+        self.adapters.register_controlnet(&context, request.into_inner()).await.map(Response::new)
     }
 
     async fn remove_control_net(
@@ -134,6 +152,6 @@ impl ControlNets for Gateway {
         request: Request<wire::RemoveControlNetRequest>,
     ) -> Result<Response<wire::ControlNetsReply>, Status> {
         let context = self.context_of(&request);
-        self.unregister_controlnet(&context, request.into_inner()).await.map(Response::new)
+        self.adapters.unregister_controlnet(&context, request.into_inner()).await.map(Response::new)
     }
 }

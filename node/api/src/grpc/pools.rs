@@ -11,21 +11,24 @@ impl Pools for Gateway {
         &self,
         request: Request<wire::ListPoolsRequest>,
     ) -> Result<Response<wire::ListPoolsReply>, Status> {
-        Ok(self.respond(self.read_pools(&self.context_of(&request)).await?))
+        Ok(self.respond(self.pools.read_pools(&self.context_of(&request)).await?))
     }
 
     async fn add_pool(
         &self,
         request: Request<wire::AddPoolRequest>,
     ) -> Result<Response<wire::Pool>, Status> {
-        self.create_pool(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.pools
+            .create_pool(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn remove_pool(
         &self,
         request: Request<wire::RemovePoolRequest>,
     ) -> Result<Response<wire::RemovePoolReply>, Status> {
-        self.delete_pool(&self.context_of(&request), request.into_inner()).await?;
+        self.pools.delete_pool(&self.context_of(&request), request.into_inner()).await?;
         Ok(Response::new(wire::RemovePoolReply {}))
     }
 
@@ -34,8 +37,8 @@ impl Pools for Gateway {
         request: Request<wire::GetPoolScalingRequest>,
     ) -> Result<Response<wire::Scaling>, Status> {
         let context = self.context_of(&request);
-        let signal = self.pool_scaling(&request.get_ref().pool);
-        self.measured(&context, "GetPoolScaling", signal).await.map(Response::new)
+        let signal = self.usage.pool_scaling(&request.get_ref().pool);
+        self.requests.measured(&context, "GetPoolScaling", signal).await.map(Response::new)
     }
 
     async fn put_input(
@@ -43,7 +46,7 @@ impl Pools for Gateway {
         request: Request<Streaming<wire::InputChunk>>,
     ) -> Result<Response<wire::Input>, Status> {
         let context = self.context_of(&request);
-        self.put_input_chunks(&context, request.into_inner()).await.map(Response::new)
+        self.inputs.put_input_chunks(&context, request.into_inner()).await.map(Response::new)
     }
 
     async fn submit_workflow(
@@ -52,9 +55,11 @@ impl Pools for Gateway {
     ) -> Result<Response<wire::SubmitReply>, Status> {
         let context = self.context_of(&request);
         let wire::SubmitWorkflowRequest { job, pool, workflow } = request.into_inner();
-        let accepted =
-            self.submit_workflow_json(&context, job.unwrap_or_default(), &pool, workflow).await?;
-        self.asked_alone(&accepted);
+        let accepted = self
+            .pools
+            .submit_workflow_json(&context, job.unwrap_or_default(), &pool, workflow)
+            .await?;
+        self.jobs.asked_alone(&accepted);
         Ok(Response::new(accepted))
     }
 }

@@ -11,14 +11,17 @@ impl Regions for Gateway {
         &self,
         request: Request<wire::GetRegionsRequest>,
     ) -> Result<Response<wire::RegionsReply>, Status> {
-        self.read_regions(&self.context_of(&request)).await.map(Response::new)
+        self.regions.read_regions(&self.context_of(&request)).await.map(Response::new)
     }
 
     async fn set_primary_region(
         &self,
         request: Request<wire::SetPrimaryRegionRequest>,
     ) -> Result<Response<wire::RegionsReply>, Status> {
-        self.set_primary(&self.context_of(&request), request.into_inner()).await.map(Response::new)
+        self.regions
+            .set_primary(&self.context_of(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn switch_region(
@@ -26,14 +29,14 @@ impl Regions for Gateway {
         request: Request<wire::SwitchRegionRequest>,
     ) -> Result<Response<wire::RegionsReply>, Status> {
         let context = self.context_of(&request);
-        self.switch_active_region(&context, request.into_inner()).await.map(Response::new)
+        self.regions.switch_active_region(&context, request.into_inner()).await.map(Response::new)
     }
 
     async fn mute(
         &self,
         request: Request<wire::MuteRequest>,
     ) -> Result<Response<wire::MuteReply>, Status> {
-        Gateway::mute(self, &self.context_of(&request), request.into_inner()).await?;
+        self.muting.mute(&self.context_of(&request), request.into_inner()).await?;
         Ok(Response::new(wire::MuteReply {}))
     }
 
@@ -41,7 +44,7 @@ impl Regions for Gateway {
         &self,
         request: Request<wire::UnmuteRequest>,
     ) -> Result<Response<wire::UnmuteReply>, Status> {
-        Gateway::unmute(self, &self.context_of(&request)).await?;
+        self.muting.unmute(&self.context_of(&request)).await?;
         Ok(Response::new(wire::UnmuteReply {}))
     }
 
@@ -50,6 +53,6 @@ impl Regions for Gateway {
         request: Request<wire::RecordDrillRequest>,
     ) -> Result<Response<wire::RegionsReply>, Status> {
         let context = self.context_of(&request);
-        self.record_drill_result(&context, request.into_inner()).await.map(Response::new)
+        self.regions.record_drill_result(&context, request.into_inner()).await.map(Response::new)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::recipe::{parse_size, shortened};
 use crate::messages::{Message, image_parameters as messages};
+use crate::services::{Adapters, Models};
 use crate::{Gateway, GenerateRequest, or_default, warning};
 use atelier_prompt::options::{SAMPLERS, SCHEDULERS, find};
 use atelier_prompt::{infotext, label};
@@ -60,7 +61,7 @@ impl ReusedParameters {
 
     /// Whether the active model generated the image with guidance, which was then set on purpose.
     pub fn is_guided_on_purpose(&self, gateway: &Gateway) -> bool {
-        self.is_guided_for(&gateway.active_model())
+        self.is_guided_for(&gateway.models.active_model())
     }
 
     /// As [`ReusedParameters::is_guided_on_purpose`], for a model's label. Other tools name only
@@ -80,7 +81,11 @@ impl ReusedParameters {
     /// Reports what the text has lost, other files, and the pairs that were not `applied`.
     pub fn report(&self, gateway: &Gateway, applied: &[&str], request: &mut GenerateRequest) {
         let lost = self.warnings.iter().map(|message| warning("infotext", message.clone()));
-        request.job.warnings.extend(lost.chain(self.replaced_files(gateway, "infotext")));
+        request.job.warnings.extend(lost.chain(self.replaced_files(
+            &gateway.models,
+            &gateway.adapters,
+            "infotext",
+        )));
         let unknown = self.unknown(|name| {
             applied.contains(&name) || OF_UNIT.iter().any(|start| name.starts_with(start))
         });
@@ -97,8 +102,13 @@ impl ReusedParameters {
     }
 
     /// Reports another model, and another file of a LoRA or a ControlNet.
-    pub(super) fn replaced_files(&self, gateway: &Gateway, field: &str) -> Vec<wire::Warning> {
-        let active = gateway.active_model();
+    pub(super) fn replaced_files(
+        &self,
+        models: &Models,
+        adapters: &Adapters,
+        field: &str,
+    ) -> Vec<wire::Warning> {
+        let active = models.active_model();
         let own = [
             ("Model", label::name_of(&active).to_owned()),
             ("Model hash", label::hash_of(&active)),
@@ -111,9 +121,9 @@ impl ReusedParameters {
             let pairs = self.get(key).unwrap_or_default().split(", ").take(HASHES_MAX);
             pairs.filter_map(|pair| pair.split_once(": "))
         };
-        let loras = hashes("Lora hashes").filter(|(name, hash)| gateway.is_other_lora(name, hash));
+        let loras = hashes("Lora hashes").filter(|(name, hash)| adapters.is_other_lora(name, hash));
         let loras = loras.map(|(name, _)| messages::lora_replaced(name));
-        let registered = gateway.controlnets().controlnets;
+        let registered = adapters.controlnets().controlnets;
         let controlnets = hashes("ControlNet hashes").filter(|(name, hash)| {
             let own = registered.iter().find(|own| own.name.eq_ignore_ascii_case(name));
             own.and_then(|own| own.file.as_ref()).is_some_and(|file| file.digest != *hash)

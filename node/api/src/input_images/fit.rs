@@ -1,10 +1,10 @@
 //! Fits a job's input image, mask and control image to its output size, and reports what that changes.
 
-use super::{Unreadable, Uploader, canvas, notices};
+use super::{Inputs, Unreadable, Uploader, canvas, notices};
 use crate::error::not_fetched;
-use crate::jobs::submit::level_needed;
 use crate::messages::{errors, warnings};
-use crate::{Gateway, RequestContext, convert, warning};
+use crate::replica::level_needed;
+use crate::{RequestContext, convert, warning};
 use atelier_artifacts::{ARTIFACT_BYTES_MAX, FetchError};
 use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE};
 use atelier_imaging::{self as imaging, Crop, Greys};
@@ -48,7 +48,7 @@ impl Fitted {
     }
 }
 
-impl Gateway {
+impl Inputs {
     /// Replaces a request's input image and mask by RGB PNGs of the output size, and fills in the
     /// sides that the request leaves open. Every API's images pass through here. A mask with a
     /// gradient becomes a soft one if the request leaves that open and `may_soften`.
@@ -65,9 +65,13 @@ impl Gateway {
         if asked.guidance.is_none() && asked.source.is_none() {
             return Ok(Vec::new());
         }
-        level_needed(&self.view().state, features::INPUT_IMAGES, errors::input_images_need_level)?;
+        level_needed(
+            &self.replica.state(),
+            features::INPUT_IMAGES,
+            errors::input_images_need_level,
+        )?;
         let steps = match asked.steps {
-            0 if asked.source.is_some() => self.model_defaults().await.steps,
+            0 if asked.source.is_some() => self.models.model_defaults().await.steps,
             steps => steps,
         };
         let (mut found, greys) = self.fit_source(context, uploader, asked).await?;
@@ -76,7 +80,7 @@ impl Gateway {
         Ok(found)
     }
 
-    /// The part of [`Gateway::fit`] that holds for any model. Also classifies the mask.
+    /// The part of [`Inputs::fit`] that holds for any model. Also classifies the mask.
     pub(crate) async fn fit_source(
         &self,
         context: &RequestContext,
@@ -84,19 +88,19 @@ impl Gateway {
         asked: &mut wire::TextToImage,
     ) -> Result<(Vec<wire::Warning>, Greys), Status> {
         let Some(mut source) = asked.source.clone() else { return Ok((Vec::new(), Greys::None)) };
-        let _turn = self.turn().await?;
+        let _turn = self.requests.turn().await?;
         let image = self.fetch_input(context, "source.image", &source.image).await?;
         let mask = match source.mask.as_str() {
             "" => None,
             mask => Some(self.fetch_input(context, "source.mask", mask).await?),
         };
         let fitted = if editing::keeps_size(asked) {
-            let fitted = self.beside(move || canvas::whole(image, mask)).await?;
+            let fitted = self.requests.beside(move || canvas::whole(image, mask)).await?;
             canvas::set_sizes(asked, &fitted).map_err(|it| it.status(Code::InvalidArgument))?;
             fitted
         } else {
             let size = (asked.width, asked.height);
-            let fitted = self.beside(move || fitted(image, mask, size)).await?;
+            let fitted = self.requests.beside(move || fitted(image, mask, size)).await?;
             (asked.width, asked.height) = fitted.size;
             fitted
         };
@@ -120,11 +124,11 @@ impl Gateway {
         let Some(control) = asked.control.as_mut().filter(|it| !it.image.is_empty()) else {
             return Ok(Vec::new());
         };
-        let _turn = self.turn().await?;
+        let _turn = self.requests.turn().await?;
         let image = self.fetch_input(context, "control_image", &control.image).await?;
         let size = of_result.unwrap_or((asked.width, asked.height));
         let is_map = control.preprocess.is_empty();
-        let fitted = self.beside(move || fitted_control(image, is_map, size)).await?;
+        let fitted = self.requests.beside(move || fitted_control(image, is_map, size)).await?;
         if of_result.is_none() {
             (asked.width, asked.height) = fitted.size;
         }
@@ -140,12 +144,14 @@ impl Gateway {
         digest: &str,
     ) -> Result<Bytes, Status> {
         let digest = convert::digest(digest)?;
-        self.fetch_visible_or_archived(context, digest).await?.map_err(|error| match error {
-            FetchError::NotFound(_) => {
-                errors::input_image_not_found(field, digest).status(Code::NotFound)
-            }
-            FetchError::Unavailable { .. } | FetchError::Archive { .. } => not_fetched(error),
-        })
+        self.results.fetch_visible_or_archived(context, digest).await?.map_err(
+            |error| match error {
+                FetchError::NotFound(_) => {
+                    errors::input_image_not_found(field, digest).status(Code::NotFound)
+                }
+                FetchError::Unavailable { .. } | FetchError::Archive { .. } => not_fetched(error),
+            },
+        )
     }
 }
 

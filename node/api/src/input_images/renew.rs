@@ -4,8 +4,7 @@
 //! collected. Storing it again resets its age. This is best effort: a client that is told NOT_FOUND
 //! uploads the image again.
 
-use super::Uploader;
-use crate::Gateway;
+use super::{Inputs, Uploader};
 use atelier_engine::text_to_image::input_images;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Digest;
@@ -49,11 +48,11 @@ impl SentUploads {
     }
 }
 
-impl Gateway {
+impl Inputs {
     /// Notes that an upload's holders have just received it, so its first jobs need not send it.
-    pub(crate) fn note_sent(&self, upload: &wire::Artifact) {
+    pub(super) fn note_sent(&self, upload: &wire::Artifact) {
         if let Ok(digest) = upload.digest.parse() {
-            self.sent_uploads.take_if_due(digest, self.parts.clock.now());
+            self.sent_uploads.take_if_due(digest, self.clock.now());
         }
     }
 
@@ -67,13 +66,13 @@ impl Gateway {
         if inputs.is_empty() {
             return;
         }
-        let (named, state) = (input_images(fitted), self.view().state);
+        let (named, state) = (input_images(fitted), self.replica.state());
         // A result stays for as long as its job does.
         inputs.retain(|it| !named.contains(it) && state.artifact_holders(it).is_none());
         drop(state);
         let renew = async {
             for digest in inputs {
-                let Ok(_turn) = self.turn().await else { return };
+                let Ok(_turn) = self.requests.turn().await else { return };
                 if let Err(error) = self.renew(uploader, digest).await {
                     tracing::debug!(%digest, error, "upload not renewed");
                 }
@@ -82,13 +81,13 @@ impl Gateway {
         tokio::select! {
             biased;
             () = Box::pin(renew) => {}
-            () = self.parts.clock.sleep(RENEWAL_MAX) => {}
+            () = self.clock.sleep(RENEWAL_MAX) => {}
         }
     }
 
     async fn renew(&self, uploader: &Uploader, digest: Digest) -> Result<(), String> {
-        let artifacts = &self.parts.artifacts;
-        if self.sent_uploads.take_if_due(digest, self.parts.clock.now()) {
+        let artifacts = &self.artifacts;
+        if self.sent_uploads.take_if_due(digest, self.clock.now()) {
             let png = artifacts.fetch(digest).await.map_err(|error| error.to_string())?;
             self.keep(uploader, png).await.map_err(|status| status.message().to_owned())?;
         } else if let Some(png) = artifacts.here(digest).await.map_err(|it| it.to_string())? {

@@ -1,6 +1,6 @@
 //! Stores an input image within the upload limit of its tenant.
 
-use crate::Gateway;
+use super::Inputs;
 use crate::convert::{self, Invalid};
 use crate::error::{status, unavailable};
 use crate::messages::{Message, errors, tenants};
@@ -29,7 +29,7 @@ impl Uploader {
     }
 }
 
-impl Gateway {
+impl Inputs {
     pub(crate) async fn keep(
         &self,
         uploader: &Uploader,
@@ -43,8 +43,8 @@ impl Gateway {
         }
         let bytes = png.len() as u64;
         let kept = match !accepted.is_empty() && accepted.contains(&digest_of(&png).await) {
-            true => self.parts.artifacts.keep(png).await.map_err(UploadError::Keep),
-            false => self.parts.artifacts.keep_upload(tenant, png).await,
+            true => self.artifacts.keep(png).await.map_err(UploadError::Keep),
+            false => self.artifacts.keep_upload(tenant, png).await,
         };
         let digest = kept.map_err(|error| not_stored(error, bytes))?.digest.to_string();
         Ok(wire::Artifact { digest, bytes, media_type: "image/png".to_owned() })

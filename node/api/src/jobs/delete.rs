@@ -1,7 +1,8 @@
 //! Deletes finished jobs for their owner. Unlike a purge, this leaves kept jobs in place.
 
+use super::Jobs;
 use crate::convert::{self, Invalid};
-use crate::{Gateway, RequestContext, tenant_for, visible_job};
+use crate::{RequestContext, tenant_for, visible_job};
 use atelier_auth::Permission;
 use atelier_state::limits::FORGET_JOBS_MAX;
 use atelier_state::{Command, Forget, JobId, LogIndex, features};
@@ -25,7 +26,7 @@ pub struct DeletedJobs {
     pub missing: Vec<JobId>,
 }
 
-impl Gateway {
+impl Jobs {
     /// Deletes finished jobs that are not kept. Repeating the request is safe.
     ///
     /// # Errors
@@ -35,13 +36,13 @@ impl Gateway {
         context: &RequestContext,
         ids: &[String],
     ) -> Result<DeletedJobs, Status> {
-        self.measured(context, "DeleteJobs", async {
+        let operation = async {
             // Callers without a tenant share the default one, so none of them owns a job.
             let is_owner =
                 context.principal.identity.key().is_some_and(|key| !key.tenant.is_empty());
             context.require(if is_owner { Permission::Generate } else { Permission::Admin })?;
             let ids = parse_ids(ids)?;
-            self.freshen(context).await?;
+            self.replica.freshen(context).await?;
             let (mut outcome, planned, foreign) = self.plan_deletion(context, ids);
             let delete = self.carry_out_deletion(context, &planned, &mut outcome);
             if foreign == 0 {
@@ -50,12 +51,12 @@ impl Gateway {
             } else {
                 context.require(Permission::Admin)?;
                 let act = super::queue::act_of(foreign);
-                let record = (self.author(context, None)?, context.deadline / 8);
-                self.recorded(act, record, delete).await?;
+                let record = (self.replica.author(context, None)?, context.deadline / 8);
+                self.replica.recorded(act, record, delete).await?;
             }
             Ok(outcome)
-        })
-        .await
+        };
+        self.requests.measured(context, "DeleteJobs", operation).await
     }
 
     /// Returns the jobs that stay, those to be deleted, and how many of these are other tenants'.
@@ -64,7 +65,7 @@ impl Gateway {
         context: &RequestContext,
         ids: BTreeSet<JobId>,
     ) -> (DeletedJobs, Vec<(JobId, LogIndex)>, usize) {
-        let (state, identity) = (self.view().state, &context.principal.identity);
+        let (state, identity) = (self.replica.state(), &context.principal.identity);
         let (mut plan, mut planned, mut foreign) = (DeletedJobs::default(), Vec::new(), 0);
         for id in ids {
             match visible_job(&state, identity, id) {
@@ -86,17 +87,21 @@ impl Gateway {
         planned: &[(JobId, LogIndex)],
         outcome: &mut DeletedJobs,
     ) -> Result<(), Status> {
-        let (what, begun) = ("deleting jobs", self.parts.clock.now());
+        let (what, begun) = ("deleting jobs", self.clock.now());
         for chunk in planned.chunks(FORGET_JOBS_MAX) {
             let mut jobs = chunk.to_vec();
             while !jobs.is_empty() {
-                let command = match self.view().state.features() >= features::KEPT_BY_INDEX {
+                let command = match self.replica.state().features() >= features::KEPT_BY_INDEX {
                     true => Command::Delete(jobs.clone()),
                     false => Command::Forget(Forget { jobs: jobs.iter().map(|it| it.0).collect() }),
                 };
-                match self.propose(command, self.time_left(context, begun), what).await {
+                match self
+                    .replica
+                    .propose(command, self.replica.time_left(context, begun), what)
+                    .await
+                {
                     Ok((index, _)) => {
-                        self.show(index, what).await?;
+                        self.replica.show(index, what).await?;
                         let key = context.principal.identity.key().map(|key| &*key.name);
                         tracing::info!(jobs = jobs.len(), key, "jobs deleted");
                         self.record_deleted(std::mem::take(&mut jobs), outcome);
@@ -105,9 +110,9 @@ impl Gateway {
                     Err(refusal)
                         if matches!(refusal.code(), Code::NotFound | Code::InvalidArgument) =>
                     {
-                        self.catch_up_with_leader().await;
+                        self.replica.catch_up_with_leader().await;
                         if !self.replan(&mut jobs, outcome) {
-                            return Err(self.may_be_stale());
+                            return Err(self.replica.may_be_stale());
                         }
                     }
                     Err(status) => return Err(status),
@@ -118,7 +123,7 @@ impl Gateway {
     }
 
     fn record_deleted(&self, jobs: Vec<(JobId, LogIndex)>, outcome: &mut DeletedJobs) {
-        let state = self.view().state;
+        let state = self.replica.state();
         for (id, accepted) in jobs {
             // `Forget` leaves a job that was kept meanwhile.
             let is_left = state.job(id).is_some_and(|job| job.accepted == accepted);
@@ -128,7 +133,7 @@ impl Gateway {
 
     /// Moves the jobs that can no longer be deleted to the outcome, and returns whether there were any.
     fn replan(&self, jobs: &mut Vec<(JobId, LogIndex)>, outcome: &mut DeletedJobs) -> bool {
-        let (state, planned) = (self.view().state, std::mem::take(jobs));
+        let (state, planned) = (self.replica.state(), std::mem::take(jobs));
         for &(id, accepted) in &planned {
             match state.job(id).filter(|job| job.accepted == accepted) {
                 None => outcome.missing.push(id),

@@ -3,13 +3,11 @@
 //! A job is cancelled when the last client that waits for it disconnects, unless a client submitted
 //! it without waiting. Clients that lose a connection retry at once, so the job gets a moment first.
 
-use super::key_lookup::ANEW;
-use super::request::GenerateRequest;
+use super::Jobs;
 use crate::messages::errors;
-use crate::{Gateway, Principal, RequestContext, WatchUntil};
+use crate::{Principal, RequestContext, WatchUntil};
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
-use atelier_state::limits::NAME_BYTES_MAX;
 use atelier_state::{CancelCause, Job, State};
 use futures_util::StreamExt;
 use std::sync::Arc;
@@ -29,13 +27,10 @@ const ARRIVES_MAX: Duration = Duration::from_secs(1);
 const CANCELS_MAX: u32 = 12;
 /// Before a peer that lags, or a holder that does not answer, is asked again.
 const AGAIN: Duration = Duration::from_millis(250);
-/// Jobs under one key that may be called off; then a repeat is refused. Filled by a client that never waits as long as a
-/// picture takes.
-const CALLED_OFF_MAX: u32 = 16;
 
 /// One call that waits for a job.
 pub struct JobWaiter {
-    gateway: Arc<Gateway>,
+    jobs: Arc<Jobs>,
     job_id: String,
     /// Its client knows how it went.
     told: bool,
@@ -43,81 +38,12 @@ pub struct JobWaiter {
     tries: u32,
 }
 
-impl Gateway {
-    /// Accepts a request and registers its client as waiting. With `cancels`, the job is cancelled
-    /// if the client disconnects, even before the job is accepted.
-    ///
-    /// # Errors
-    /// As [`Gateway::submit_images`].
-    pub async fn submit_held(
-        self: &Arc<Self>,
-        context: &RequestContext,
-        mut request: GenerateRequest,
-        cancels: bool,
-        has_own_key: bool,
-    ) -> Result<(wire::SubmitReply, JobWaiter), Status> {
-        request.job.job_id = self.new_job_id().to_string();
-        let mut waiter = self.waiter(&request.job.job_id, cancels);
-        let accepted = self.submit_images(context, request).await;
-        // A repeat is told another job than its own. Held before the first waiter goes, a job is never nobody's.
-        let held = accepted.map(|accepted| {
-            // One that somebody asked for alone is not a repeated call's to end; one whose client left is, and one that a
-            // proxy brings again, whose peer has died.
-            let is_own = !has_own_key || !accepted.duplicate;
-            let waiter = self.waiter(&accepted.job_id, cancels && is_own);
-            (accepted, waiter)
-        });
-        waiter.told();
-        held
-    }
-
-    /// Accepts a request. If its key's job was cancelled by a disconnect, it gets a new job.
-    ///
-    /// # Errors
-    /// As [`Gateway::submit_job`]; CANCELLED if that has happened to too many jobs with the key.
-    pub async fn submit_images(
-        &self,
-        context: &RequestContext,
-        mut request: GenerateRequest,
-    ) -> Result<wire::SubmitReply, Status> {
-        self.choose_seed(context, &mut request);
-        let key = request.job.idempotency_key.clone();
-        for spent in 1..=CALLED_OFF_MAX {
-            let accepted = match self.accept(context, Ok(request.clone())).await {
-                // Another node may have filled in other defaults, which this one then takes over.
-                Err(status) if status.code() == Code::AlreadyExists && request.needs_defaults() => {
-                    self.catch_up_with_leader().await;
-                    self.accept(context, Ok(request.clone())).await?
-                }
-                accepted => accepted?,
-            };
-            if key.is_empty() || !self.was_called_off(&accepted).await {
-                return Ok(accepted);
-            }
-            let suffix = format!("{ANEW}{spent}");
-            request.job.idempotency_key = match key.len() + suffix.len() <= NAME_BYTES_MAX {
-                true => format!("{key}{suffix}"),
-                false => format!("{}{suffix}", blake3::hash(key.as_bytes())),
-            };
-        }
-        Err(errors::key_cancelled_too_often(CALLED_OFF_MAX).status(Code::Cancelled))
-    }
-
-    async fn was_called_off(&self, accepted: &wire::SubmitReply) -> bool {
-        if !accepted.duplicate {
-            return false;
-        }
-        self.catch_up_with_own_writes().await;
-        let state = self.view().state;
-        let job = accepted.job_id.parse().ok().and_then(|id| state.job(id));
-        job.is_some_and(|job| job.cancel_cause() == Some(CancelCause::Disconnected))
-    }
-
+impl Jobs {
     /// Notes that a call waits for a job; the job is cancelled when the last such call is dropped
     /// before its end, where that is asked for.
     pub fn waiter(self: &Arc<Self>, job_id: &str, cancels: bool) -> JobWaiter {
-        self.parts.awaited.lock().enter(job_id, cancels);
-        JobWaiter { gateway: self.clone(), job_id: job_id.to_owned(), told: false, tries: 0 }
+        self.awaited.lock().enter(job_id, cancels);
+        JobWaiter { jobs: self.clone(), job_id: job_id.to_owned(), told: false, tries: 0 }
     }
 
     /// Has a repeated call take over the first of some jobs that is no other call's.
@@ -133,14 +59,14 @@ impl Gateway {
         cancels: bool,
     ) -> Option<(wire::SubmitReply, JobWaiter)> {
         let job = {
-            let mut held = self.parts.awaited.lock();
+            let mut held = self.awaited.lock();
             let job = jobs.into_iter().find(|job| held.is_free(&job.job_id, tries))?;
             held.give(&job.job_id, tries);
             held.enter(&job.job_id, cancels);
             job
         };
         let job_id = job.job_id.clone();
-        let waiter = JobWaiter { gateway: self.clone(), job_id, told: false, tries };
+        let waiter = JobWaiter { jobs: self.clone(), job_id, told: false, tries };
         Some((job, waiter))
     }
 
@@ -156,7 +82,7 @@ impl Gateway {
     ) -> Result<wire::Job, Status> {
         let ended = tokio::select! {
             ended = self.ended(context, accepted) => ended,
-            () = self.parts.clock.sleep(HELD_MAX) => {
+            () = self.clock.sleep(HELD_MAX) => {
                 let message = errors::job_still_running(&accepted.job_id, HELD_MAX.as_secs());
                 Err(message.status(Code::DeadlineExceeded))
             }
@@ -178,8 +104,10 @@ impl Gateway {
             };
             match last_of(self, context, request).await {
                 Ok(job) => return Ok(job),
-                Err(status) if status.code() == Code::Unavailable && !self.is_closing() => {
-                    self.parts.clock.sleep(AGAIN).await;
+                Err(status)
+                    if status.code() == Code::Unavailable && !self.requests.is_closing() =>
+                {
+                    self.clock.sleep(AGAIN).await;
                 }
                 Err(status) => return Err(status),
             }
@@ -194,7 +122,7 @@ impl Gateway {
             |state: State| state.job(job).is_some_and(|job: &Job| job.phase.is_terminal());
         for _ in 0..CANCELS_MAX {
             // Each time: somebody may have come back while nobody led.
-            if has_ended(self.view().state) || (is_shared && self.has_heirs(job).await) {
+            if has_ended(self.replica.state()) || (is_shared && self.has_heirs(job).await) {
                 return;
             }
             // The client is gone, so the node cancels on its own behalf.
@@ -205,7 +133,7 @@ impl Gateway {
                     return;
                 }
                 Err(status) if may_come(status.code()) => {
-                    self.parts.clock.sleep(LEFT_MAX).await;
+                    self.clock.sleep(LEFT_MAX).await;
                 }
                 Err(status) => {
                     tracing::debug!(job = job_id, reason = status.message(), "not cancelled");
@@ -228,11 +156,11 @@ fn may_come(code: Code) -> bool {
 
 /// Follows a job to its end.
 async fn last_of(
-    gateway: &Gateway,
+    jobs: &Jobs,
     context: &RequestContext,
     request: wire::WatchRequest,
 ) -> Result<wire::Job, Status> {
-    let mut events = gateway.watch_job(context, &request, WatchUntil::Closing).await?;
+    let mut events = jobs.watch_job(context, &request, WatchUntil::Closing).await?;
     let mut last = None;
     while let Some(event) = events.next().await {
         last = event?.job;
@@ -252,26 +180,26 @@ impl JobWaiter {
         self.told = true;
     }
 
-    /// Has the job be a repeated call's, as [`Gateway::take_over`] does.
+    /// Has the job be a repeated call's, as [`Jobs::take_over`] does.
     pub fn give(&mut self, tries: u32) {
         self.tries = tries;
-        self.gateway.parts.awaited.lock().give(&self.job_id, tries);
+        self.jobs.awaited.lock().give(&self.job_id, tries);
     }
 }
 
 impl Drop for JobWaiter {
     fn drop(&mut self) {
         // Where the peer leaves its clients are sent elsewhere, and find their jobs there.
-        let told = self.told || self.gateway.is_leaving();
-        let left = self.gateway.parts.awaited.lock().leave(&self.job_id, told);
+        let told = self.told || self.jobs.requests.is_leaving();
+        let left = self.jobs.awaited.lock().leave(&self.job_id, told);
         let Some(leaving) = left else { return };
-        let (gateway, job_id, pause) =
-            (self.gateway.clone(), self.job_id.clone(), pause_after(self.tries));
+        let (jobs, job_id, pause) =
+            (self.jobs.clone(), self.job_id.clone(), pause_after(self.tries));
         tasks::spawn(async move {
-            gateway.parts.clock.sleep(pause).await;
-            let is_over = gateway.parts.awaited.lock().is_over(&job_id, leaving);
-            if is_over && !gateway.is_leaving() {
-                gateway.call_off(&job_id, true).await;
+            jobs.clock.sleep(pause).await;
+            let is_over = jobs.awaited.lock().is_over(&job_id, leaving);
+            if is_over && !jobs.requests.is_leaving() {
+                jobs.call_off(&job_id, true).await;
             }
         });
     }

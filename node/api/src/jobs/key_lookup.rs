@@ -3,7 +3,8 @@
 //! A key is `REQUEST[+START-END[/TOTAL]][~N]`: the request, the images of it that the job generates,
 //! and how many earlier jobs for them were cancelled by a disconnect.
 
-use crate::{Gateway, beside};
+use super::Jobs;
+use crate::beside;
 use atelier_auth::Identity;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{CancelCause, Job, JobId, State};
@@ -17,7 +18,7 @@ const ENDED_MS: u64 = 120_000;
 const FEW: usize = 2_048;
 
 /// Between the key of a call and the number of its jobs that were called off.
-pub(super) const ANEW: char = '~';
+pub(crate) const ANEW: char = '~';
 /// Between the key of a call and the place of a job that draws a part of its pictures.
 const PART: char = '+';
 
@@ -88,13 +89,13 @@ impl Keys {
     }
 }
 
-impl Gateway {
+impl Jobs {
     /// Runs a lookup in the local view on a blocking thread; it also gets the wall clock.
     async fn look_up<T: Send + 'static>(
         &self,
         lookup: impl FnOnce(&State, u64) -> T + Send + 'static,
     ) -> Result<T, Status> {
-        let (state, now_ms) = (self.view().state, self.parts.clock.wall_ms());
+        let (state, now_ms) = (self.replica.state(), self.clock.wall_ms());
         beside(move || lookup(&state, now_ms)).await
     }
 
@@ -140,7 +141,7 @@ impl Gateway {
 
     /// Returns a request that is still in progress, on any node.
     pub async fn request_in_progress(&self, keys: Keys) -> Result<Option<String>, Status> {
-        self.catch_up_with_leader().await;
+        self.replica.catch_up_with_leader().await;
         self.look_up(move |state, now_ms| {
             let paused = between_jobs(state, &keys, now_ms);
             unfinished(state, &keys).into_iter().chain(paused).find_map(key_of).map(str::to_owned)
@@ -155,7 +156,7 @@ impl Gateway {
         tenant: String,
         suffix: String,
     ) -> Result<Option<String>, Status> {
-        self.catch_up_with_leader().await;
+        self.replica.catch_up_with_leader().await;
         self.look_up(move |state, now_ms| {
             let jobs = unfinished(state, &keys).into_iter().chain(ended(state, &keys, now_ms));
             jobs.filter(|job| job.cancel_cause() != Some(CancelCause::Disconnected))
@@ -170,7 +171,7 @@ impl Gateway {
     /// Lists the jobs that a retried request may take over: the unfinished ones, then those that
     /// just succeeded, each newest first.
     pub async fn equal_jobs(&self, keys: Keys) -> Result<Vec<wire::SubmitReply>, Status> {
-        self.catch_up_with_leader().await;
+        self.replica.catch_up_with_leader().await;
         let accepted = |job: &Job| wire::SubmitReply {
             job_id: job.id().to_string(),
             duplicate: true,
@@ -186,18 +187,18 @@ impl Gateway {
 
     /// Returns the request that a selected job belongs to.
     pub fn request_of(&self, keys: &Keys, job: &str) -> Option<String> {
-        let state = self.view().state;
+        let state = self.replica.state();
         key_of(state.job(job.parse().ok()?).filter(|job| keys.selects(job))?).map(str::to_owned)
     }
 
     /// Whether a job has this idempotency key, as far as this node knows.
     pub fn is_key_taken(&self, tenant: &str, key: &str) -> bool {
-        self.view().state.key_owner(tenant, key).is_some()
+        self.replica.state().key_owner(tenant, key).is_some()
     }
 
     /// Returns where a job stands in its request.
     pub fn part_of(&self, job: &wire::Job) -> Part {
-        let state = self.view().state;
+        let state = self.replica.state();
         job.job_id.parse().ok().and_then(|id| state.job(id)).map_or_else(Part::default, |job| {
             Part::new(begins_at(job), end_and_total(job).map(|(_, total)| total.max(1)))
         })

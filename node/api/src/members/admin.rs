@@ -1,10 +1,9 @@
 //! Admin operations: membership changes, leadership transfer, snapshots, backups and state digests.
 
-use crate::RequestContext;
-use crate::convert;
+use super::Members;
 use crate::error::{behind_for_clients, unavailable};
 use crate::messages::errors;
-use crate::{CATCH_UP_MAX, Gateway};
+use crate::{CATCH_UP_MAX, RequestContext, convert};
 use atelier_ports::RaftStatus;
 use atelier_ports::members::Change;
 use atelier_proto::client::v1 as wire;
@@ -18,35 +17,35 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(200);
 /// For the trail's record of what needs no leader, and is wanted most where there is none.
 pub(crate) const RECORD_MAX: Duration = Duration::from_secs(2);
 
-impl Gateway {
+impl Members {
     /// Makes a voter a learner.
     pub(crate) async fn demote_member(
         &self,
         context: &RequestContext,
         request: wire::DemoteMemberRequest,
     ) -> Result<wire::Member, Status> {
-        let author = self.author(context, request.author.clone())?;
-        self.measured(context, "DemoteMember", async {
+        let author = self.replica.author(context, request.author.clone())?;
+        let operation = async {
             let deadline = context.deadline;
             let node = convert::node(request.node)?;
-            self.confirm_caller(deadline).await?;
+            self.replica.confirm_caller(deadline).await?;
             self.check_permanent(node)?;
             let is_accepted = request.accept_two_voters || request.force;
             self.check_pair(is_accepted, deadline, |voters| voters.remove(&node)).await?;
-            let is_repeat = !self.raft_status().voters.contains(&node);
+            let is_repeat = !self.replica.raft_status().voters.contains(&node);
             let change = Change::Demote(node);
-            let change = self.parts.leader.change(&change, request.force, deadline);
+            let change = self.replica.leader.change(&change, request.force, deadline);
             match is_repeat {
                 true => change.await?,
                 false => {
                     let act = format!("take the vote of node {node}");
-                    self.recorded(act, (author, deadline), change).await?;
+                    self.replica.recorded(act, (author, deadline), change).await?;
                 }
             }
             tracing::info!(node = node.0, "voter demoted");
             self.member_once(node, |status| !status.voters.contains(&node)).await
-        })
-        .await
+        };
+        self.requests.measured(context, "DemoteMember", operation).await
     }
 
     /// Replaces a member with a new one.
@@ -55,20 +54,20 @@ impl Gateway {
         context: &RequestContext,
         request: wire::ReplaceMemberRequest,
     ) -> Result<wire::Member, Status> {
-        let author = self.author(context, request.author.clone())?;
-        self.measured(context, "ReplaceMember", async {
+        let author = self.replica.author(context, request.author.clone())?;
+        let operation = async {
             let deadline = context.deadline;
             let leaves = convert::node(request.node)?;
-            self.confirm_caller(deadline).await?;
+            self.replica.confirm_caller(deadline).await?;
             self.check_permanent(leaves)?;
             self.check_permanent(NodeId(request.comes))?;
             let comes = match request.comes {
                 0 => self.newcomer(leaves, &request.address, author.clone(), deadline).await?,
                 comes => convert::node(comes)?,
             };
-            let is_repeat = self.raft_status().voters.contains(&comes);
-            let gives_a_vote = !self.raft_status().learners.contains(&leaves);
-            let begun = self.parts.clock.now();
+            let is_repeat = self.replica.raft_status().voters.contains(&comes);
+            let gives_a_vote = !self.replica.raft_status().learners.contains(&leaves);
+            let begun = self.clock.now();
             let mut departure = self.begin_departure(leaves, deadline);
             if !request.force && !request.skip_hand_over {
                 self.hand_over(&mut departure, Some(comes), &author, deadline).await?;
@@ -77,14 +76,13 @@ impl Gateway {
             let change = Change::Replace(leaves, comes);
             let replace = async {
                 loop {
-                    let left =
-                        deadline.saturating_sub(self.parts.clock.now().saturating_sub(begun));
-                    match self.parts.leader.change(&change, request.force, left).await {
+                    let left = deadline.saturating_sub(self.clock.now().saturating_sub(begun));
+                    match self.replica.leader.change(&change, request.force, left).await {
                         // A newcomer that has only been added needs time.
                         Err(status)
                             if status.code() == Code::OutOfRange && left > CATCH_UP_POLL =>
                         {
-                            self.parts.clock.sleep(CATCH_UP_POLL).await;
+                            self.clock.sleep(CATCH_UP_POLL).await;
                         }
                         other => break other.map_err(behind_for_clients),
                     }
@@ -94,14 +92,14 @@ impl Gateway {
                 true => replace.await?,
                 false => {
                     let act = format!("put node {comes} into the place of node {leaves}");
-                    self.recorded(act, (author.clone(), deadline), replace).await?;
+                    self.replica.recorded(act, (author.clone(), deadline), replace).await?;
                 }
             }
             self.forget_node(leaves, author, deadline).await?;
             tracing::info!(leaves = leaves.0, comes = comes.0, "member replaced");
             self.member_once(comes, |status| !gives_a_vote || status.voters.contains(&comes)).await
-        })
-        .await
+        };
+        self.requests.measured(context, "ReplaceMember", operation).await
     }
 
     /// Gives a replacement the labels of the member that it replaces, where it has none of its own.
@@ -112,8 +110,8 @@ impl Gateway {
         author: &Author,
         deadline: Duration,
     ) -> Result<(), Status> {
-        self.catch_up_briefly().await;
-        let state = self.view().state;
+        self.replica.catch_up_briefly().await;
+        let state = self.replica.state();
         let (Some(old), Some(new)) = (state.node(leaves), state.node(node)) else { return Ok(()) };
         let mut labels_set = old.labels.clone();
         labels_set.retain(|label, _| !new.labels.contains_key(label));
@@ -123,7 +121,10 @@ impl Gateway {
         }
         let (author, labels_removed) = (author.clone(), Vec::new());
         let set = SetNode { node, draining: None, labels_set, labels_removed, author };
-        self.propose(Command::SetNode(set), deadline, &format!("node {node}")).await.map(drop)
+        self.replica
+            .propose(Command::SetNode(set), deadline, &format!("node {node}"))
+            .await
+            .map(drop)
     }
 
     /// Who comes into a member's place. The peer may be the same with an empty directory, at the same address.
@@ -134,7 +135,7 @@ impl Gateway {
         author: Author,
         deadline: Duration,
     ) -> Result<NodeId, Status> {
-        let status = self.raft_status();
+        let status = self.replica.raft_status();
         let mut others = status.addresses.iter().filter(|(node, _)| **node != leaves);
         match others.find(|(_, known)| *known == address) {
             Some((node, _)) => Ok(*node),
@@ -148,13 +149,13 @@ impl Gateway {
         context: &RequestContext,
         request: wire::SetMemberRequest,
     ) -> Result<wire::Member, Status> {
-        let author = self.author(context, request.author.clone())?;
-        self.measured(context, "SetMember", async {
+        let author = self.replica.author(context, request.author.clone())?;
+        let operation = async {
             let deadline = context.deadline;
             let node = convert::node(request.node)?;
-            let status = self.raft_status();
+            let status = self.replica.raft_status();
             let is_member = status.voters.contains(&node) || status.learners.contains(&node);
-            if !is_member && !self.view().state.is_ephemeral(node) {
+            if !is_member && !self.replica.state().is_ephemeral(node) {
                 return Err(errors::member_not_found(node).status(Code::NotFound));
             }
             convert::labels(&request.labels_set)?;
@@ -166,12 +167,12 @@ impl Gateway {
                 author,
             });
             let what = format!("node {node}");
-            let (index, _) = self.propose(command, deadline, &what).await?;
-            self.show(index, &what).await?;
+            let (index, _) = self.replica.propose(command, deadline, &what).await?;
+            self.replica.show(index, &what).await?;
             tracing::info!(node = node.0, draining = request.draining, "member changed");
             self.member_once(node, |_| true).await
-        })
-        .await
+        };
+        self.requests.measured(context, "SetMember", operation).await
     }
 
     /// Transfers leadership to node `to`, or to the most up-to-date voter if that is 0.
@@ -181,16 +182,16 @@ impl Gateway {
         to: u64,
         author: Option<wire::Author>,
     ) -> Result<wire::TransferLeaderReply, Status> {
-        let author = self.author(context, author)?;
-        self.measured(context, "TransferLeader", async {
+        let author = self.replica.author(context, author)?;
+        let operation = async {
             let deadline = context.deadline;
-            self.confirm_caller(deadline).await?;
+            self.replica.confirm_caller(deadline).await?;
             self.check_permanent(NodeId(to))?;
-            let before = self.raft_status().leader;
+            let before = self.replica.raft_status().leader;
             let to = (to != 0).then_some(NodeId(to));
             if to.is_none() || to != before {
-                let change = Change::Transfer(to, self.view().unfit_to_lead());
-                self.parts.leader.change(&change, false, deadline).await.map_err(|status| {
+                let change = Change::Transfer(to, self.replica.view().unfit_to_lead());
+                self.replica.leader.change(&change, false, deadline).await.map_err(|status| {
                     match status.code() {
                         Code::FailedPrecondition => errors::transfer_refused(status.message())
                             .status(Code::FailedPrecondition),
@@ -202,21 +203,21 @@ impl Gateway {
                 Some(to) => status.leader == Some(to),
                 None => status.leader.is_some() && status.leader != before,
             };
-            let mut status = self.parts.log.status();
+            let mut status = self.replica.log.status();
             tokio::select! {
                 _ = status.wait_for(leads) => {}
-                () = self.parts.clock.sleep(CATCH_UP_MAX) => {}
+                () = self.clock.sleep(CATCH_UP_MAX) => {}
             }
-            let leader = self.raft_status().leader;
+            let leader = self.replica.raft_status().leader;
             if let Some(leader) = leader.filter(|_| leader != before) {
-                let mut record = self.record(author, deadline);
+                let mut record = self.replica.record(author, deadline);
                 record.act = Some(format!("hand the lead to node {leader}"));
                 record.end().await;
             }
             let leader = leader.map_or(0, |leader| leader.0);
             Ok(wire::TransferLeaderReply { leader })
-        })
-        .await
+        };
+        self.requests.measured(context, "TransferLeader", operation).await
     }
 
     /// Takes a snapshot on this node.
@@ -224,48 +225,20 @@ impl Gateway {
         &self,
         context: &RequestContext,
     ) -> Result<wire::TakeSnapshotReply, Status> {
-        let author = self.author(context, None)?;
-        self.measured(context, "TakeSnapshot", async {
-            let node = self.raft_status().node;
+        let author = self.replica.author(context, None)?;
+        let operation = async {
+            let node = self.replica.raft_status().node;
             let act = format!("take a snapshot at node {node}");
             let taken = async {
-                let taken = self.parts.upkeep.take_snapshot().await;
+                let taken = self.upkeep.take_snapshot().await;
                 taken.map_err(|why| unavailable(errors::snapshot_failed(why), None))
             };
-            let (log_index, bytes) = self.recorded(act, (author, RECORD_MAX), taken).await?;
+            let (log_index, bytes) =
+                self.replica.recorded(act, (author, RECORD_MAX), taken).await?;
             tracing::info!(index = log_index.0, bytes, "snapshot taken on demand");
             Ok(wire::TakeSnapshotReply { log_index: log_index.0, bytes })
-        })
-        .await
-    }
-
-    /// Backs up the cluster on this node.
-    pub(crate) async fn back_up(
-        &self,
-        context: &RequestContext,
-    ) -> Result<wire::BackUpReply, Status> {
-        let author = self.author(context, None)?;
-        self.measured(context, "BackUp", async {
-            let Some(backups) = &self.parts.backups else {
-                return Ok(wire::BackUpReply::default());
-            };
-            let node = self.raft_status().node;
-            let act = format!("back the cluster up at node {node}");
-            let made = async {
-                self.catch_up_briefly().await;
-                let made = backups.back_up().await;
-                made.map_err(|why| errors::backup_failed(why).status(Code::FailedPrecondition))
-            };
-            let made = self.recorded(act, (author, RECORD_MAX), made).await?;
-            Ok(wire::BackUpReply {
-                place: made.place.display().to_string(),
-                log_index: made.log_index,
-                bytes: made.bytes,
-                pictures: made.pictures as u64,
-                missing: made.missing as u64,
-            })
-        })
-        .await
+        };
+        self.requests.measured(context, "TakeSnapshot", operation).await
     }
 
     /// Appends a mark to the log, at which every node keeps its state for comparison.
@@ -273,11 +246,12 @@ impl Gateway {
         &self,
         context: &RequestContext,
     ) -> Result<wire::PlaceMarkReply, Status> {
-        self.measured(context, "PlaceMark", async {
-            let (index, _) = self.propose(Command::Mark, context.deadline, "the mark").await?;
+        let operation = async {
+            let (index, _) =
+                self.replica.propose(Command::Mark, context.deadline, "the mark").await?;
             Ok(wire::PlaceMarkReply { log_index: index.0 })
-        })
-        .await
+        };
+        self.requests.measured(context, "PlaceMark", operation).await
     }
 
     /// Returns the digest of this node's state at a mark.
@@ -286,30 +260,25 @@ impl Gateway {
         context: &RequestContext,
         log_index: u64,
     ) -> Result<wire::DigestAtReply, Status> {
-        self.measured(context, "DigestAt", async {
+        let operation = async {
             let deadline = context.deadline;
             let index = LogIndex(log_index);
-            let mut view = self.parts.log.view();
+            let mut view = self.replica.log.view();
             let reached = tokio::select! {
                 reached = view.wait_for(|view| view.applied >= index) => reached.is_ok(),
-                () = self.parts.clock.sleep(deadline) => false,
+                () = self.clock.sleep(deadline) => false,
             };
-            let applied = self.view().applied.0;
+            let applied = self.replica.view().applied.0;
             if !reached {
                 return Err(unavailable(errors::node_lagging(applied, log_index), None));
             }
-            let Some(state) = self.parts.upkeep.marked(index) else {
+            let Some(state) = self.upkeep.marked(index) else {
                 return Err(errors::mark_not_kept(log_index).status(Code::NotFound));
             };
             let digest = crate::beside(move || state.digest()).await?;
-            let node = self.raft_status().node.0;
+            let node = self.replica.raft_status().node.0;
             Ok(wire::DigestAtReply { node, state_digest: digest.to_string() })
-        })
-        .await
-    }
-
-    /// The cluster's name, with its lineage after a recovery.
-    pub(crate) fn cluster(&self) -> String {
-        self.parts.leader.cluster.clone()
+        };
+        self.requests.measured(context, "DigestAt", operation).await
     }
 }

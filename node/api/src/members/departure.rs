@@ -1,6 +1,6 @@
 //! Makes the staying members store everything before a member is removed or replaced.
 
-use crate::Gateway;
+use super::Members;
 use crate::error::unavailable;
 use crate::messages::errors;
 use atelier_artifacts::inventory::{HandOver, Owner};
@@ -8,7 +8,6 @@ use atelier_proto::metadata::{DATA_AT_RISK, HAND_OVER, HAND_OVER_ITEM};
 use atelier_state::{Author, Command, Node, NodeId, SetNode, State, features};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tonic::metadata::MetadataValue;
@@ -30,8 +29,6 @@ const NAMED_MAX: usize = 12;
 #[derive(Default)]
 pub(crate) struct Departures {
     leaving: Mutex<BTreeMap<NodeId, Duration>>,
-    /// This node has removed itself. Its log has ended, so its own state may never show that.
-    pub(super) is_removed: AtomicBool,
 }
 
 /// Marks a member as leaving until it is dropped.
@@ -67,10 +64,10 @@ impl Drop for Departure<'_> {
     }
 }
 
-impl Gateway {
+impl Members {
     /// Marks a member as leaving. Hold the result until the membership has changed.
     pub(super) fn begin_departure(&self, node: NodeId, deadline: Duration) -> Departure<'_> {
-        self.departures.begin(node, self.parts.clock.now() + deadline + RETRY_WITHIN)
+        self.departures.begin(node, self.clock.now() + deadline + RETRY_WITHIN)
     }
 
     /// Returns once the staying members store everything that the cluster needs.
@@ -100,9 +97,9 @@ impl Gateway {
         deadline: Duration,
     ) -> Result<(), Status> {
         let (leaves, within) = (departure.node, deadline / 2);
-        self.know_the_newest(within).await?;
-        let members = self.raft_status().addresses;
-        if !members.contains_key(&leaves) || !may_store(&self.view().state, leaves) {
+        self.replica.know_the_newest(within).await?;
+        let members = self.replica.raft_status().addresses;
+        if !members.contains_key(&leaves) || !may_store(&self.replica.state(), leaves) {
             return Ok(());
         }
         let staying = self.staying(leaves, within).await?;
@@ -113,16 +110,16 @@ impl Gateway {
         let within = within.min(PROGRESS_EVERY);
         let outcome = match self.has_jobs_to_finish(leaves) {
             true => {
-                self.parts.clock.sleep(within).await;
+                self.clock.sleep(within).await;
                 None
             }
-            false => Some(self.parts.artifacts.hand_over(leaves, staying.clone(), within).await),
+            false => Some(self.artifacts.hand_over(leaves, staying.clone(), within).await),
         };
         let copying = match outcome {
             Some(HandOver::Done) => {
                 // A removal through another node may have taken one of them meanwhile.
-                self.know_the_newest(within).await?;
-                let members = self.raft_status().addresses;
+                self.replica.know_the_newest(within).await?;
+                let members = self.replica.raft_status().addresses;
                 if staying.iter().all(|node| members.contains_key(node)) {
                     return Ok(());
                 }
@@ -144,29 +141,29 @@ impl Gateway {
 
     /// Whether a member can still generate an image that only it would have.
     fn must_drain(&self, node: NodeId) -> bool {
-        let state = self.view().state;
+        let state = self.replica.state();
         let generates = |it: &Node| it.is_open() && it.slots > 0 && stores_results(&state, it);
         state.features() >= features::SETTINGS
             && state.node(node).is_some_and(generates)
-            && self.parts.artifacts.keeps_single_copies()
+            && self.artifacts.keeps_single_copies()
     }
 
     fn has_jobs_to_finish(&self, node: NodeId) -> bool {
-        let state = self.view().state;
+        let state = self.replica.state();
         state.node(node).is_some_and(|it| it.draining && stores_results(&state, it))
             && state.leases_of(node).next().is_some()
-            && self.parts.artifacts.keeps_single_copies()
+            && self.artifacts.keeps_single_copies()
     }
 
     async fn drain(&self, node: NodeId, author: Author, within: Duration) -> Result<(), Status> {
         let (labels_set, labels_removed) = Default::default();
         let set = SetNode { node, draining: Some(true), labels_set, labels_removed, author };
-        self.propose(Command::SetNode(set), within, &format!("node {node}")).await.map(drop)
+        self.replica.propose(Command::SetNode(set), within, &format!("node {node}")).await.map(drop)
     }
 
     /// Returns how far the staying members are with the files that they are fetching.
     async fn parts_in_transfer(&self, staying: &BTreeSet<NodeId>) -> u64 {
-        let Some(models) = &self.parts.models else { return 0 };
+        let Some(models) = &self.store else { return 0 };
         let transfers = join_all(staying.iter().map(|node| models.transfer_of(*node))).await;
         let parts =
             |(bytes, total): (u64, u64)| bytes.saturating_mul(PARTS_PER_BLOB).checked_div(total);
@@ -175,15 +172,15 @@ impl Gateway {
 
     /// Returns the members that must store everything when one leaves.
     async fn staying(&self, leaves: NodeId, within: Duration) -> Result<BTreeSet<NodeId>, Status> {
-        let opinions = self.parts.leader.opinions(within).await?;
-        let (state, leaving) = (self.view().state, self.departures.at(self.parts.clock.now()));
+        let opinions = self.replica.leader.opinions(within).await?;
+        let (state, leaving) = (self.replica.state(), self.departures.at(self.clock.now()));
         let stays = |node: &NodeId| {
             let is_alive = opinions.get(node).is_some_and(|opinion| opinion.alive);
             let is_witness = state.node(*node).is_some_and(|it| it.witness);
             let stores = may_store(&state, *node) && !is_witness;
             is_alive && stores && *node != leaves && !leaving.contains(node)
         };
-        let members = self.raft_status().addresses.into_keys().filter(stays);
+        let members = self.replica.raft_status().addresses.into_keys().filter(stays);
         Ok(prefer_undrained(members, |node| state.node(node).is_some_and(|it| it.draining)))
     }
 }

@@ -1,9 +1,8 @@
 //! Reports this node's view of the cluster.
 
-use super::Roster;
-use crate::RequestContext;
+use super::{Members, Roster};
 use crate::auth::own_figures::confine_status;
-use crate::{Gateway, beside, convert};
+use crate::{RequestContext, beside, convert};
 use atelier_proto::client::v1 as wire;
 use atelier_state::State;
 use tonic::Status;
@@ -11,7 +10,7 @@ use tonic::Status;
 /// Bytes of jobs above which a status has no digest: some ten thousand jobs, whose digest takes some 20 ms.
 const DIGEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-impl Gateway {
+impl Members {
     /// Reads this node's view of the cluster; needs no leader.
     pub async fn read_status(&self, context: &RequestContext) -> Result<wire::StatusReply, Status> {
         self.read_status_of(context, Roster::All).await
@@ -22,9 +21,9 @@ impl Gateway {
         context: &RequestContext,
         roster: Roster,
     ) -> Result<wire::StatusReply, Status> {
-        self.measured(context, "Status", async {
-            let opinions = self.opinions_of(roster).await;
-            let (view, raft) = (self.view(), self.raft_status());
+        let operation = async {
+            let opinions = self.replica.opinions_of(roster).await;
+            let (view, raft) = (self.replica.view(), self.replica.raft_status());
             let members = convert::members_of(roster, &raft, &view.state, &opinions);
             let tenant = context.principal.identity.confined_to();
             // Its presence would show the size of the state.
@@ -35,7 +34,7 @@ impl Gateway {
                 settings_version: view.state.settings_version(),
                 paused: view.state.paused(),
                 stopped: raft.stopped.is_some(),
-                cluster: self.cluster(),
+                cluster: self.replica.cluster(),
                 node: raft.node.0,
                 leader: raft.leader.map_or(0, |leader| leader.0),
                 term: raft.term,
@@ -53,8 +52,8 @@ impl Gateway {
                 confine_status(&view.state, tenant, &mut status);
             }
             Ok(status)
-        })
-        .await
+        };
+        self.requests.measured(context, "Status", operation).await
     }
 }
 

@@ -1,12 +1,12 @@
 //! Describes the served model. A node that has not loaded it reads the state, or queries one that has.
 
-use crate::Gateway;
+use super::Models;
 use atelier_cluster::peer_service::drawer_to_wire;
 use atelier_engine::port::{EngineInfo, EngineState};
 use atelier_ports::Purpose;
 use atelier_proto::peer::v1::{Drawer, GreetRequest};
 use atelier_state::fleet::ModelDefaults;
-use atelier_state::{Node, State, features};
+use atelier_state::{Node, State};
 use futures_util::future::select_ok;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -19,32 +19,18 @@ const ASKED_MAX: usize = 3;
 /// Prefix of the name that engines register for a model that was not distilled.
 const BASE_MODEL: &str = "z-image@";
 
-/// The last description that a peer gave, with the result of [`Gateway::newest`] at that time.
+/// The last description that a peer gave, with the result of [`Models::newest`] at that time.
 #[derive(Debug, Default)]
 pub(crate) struct Known(Mutex<Option<((u64, String), Drawer)>>);
 
-impl Gateway {
-    /// Returns [`Gateway::model_defaults`] with the names of all LoRAs, which may query every node.
-    pub async fn drawer(&self) -> Drawer {
-        let state = self.view().state;
-        let (mut drawer, loras) = tokio::join!(self.model_defaults(), self.lora_names(&state));
-        // Below this level, older nodes report their LoRAs only with their defaults.
-        if state.features() >= features::MODEL_REGISTRY {
-            drawer.loras.clear();
-        }
-        drawer.loras.extend(loras);
-        drawer.loras.sort();
-        drawer.loras.dedup();
-        drawer
-    }
-
+impl Models {
     /// Returns the active version's default size, steps and guidance. They are zero if no node
     /// reports them; the engine then fills them in.
     pub async fn model_defaults(&self) -> Drawer {
         if let Some(info) = self.serving_engine() {
             return drawer_to_wire(&info);
         }
-        let state = self.view().state;
+        let state = self.replica.state();
         if let Some(stored) = self.stored_defaults(&state) {
             let ModelDefaults { width, height, steps, guided, .. } = stored;
             return Drawer { width, height, steps, guided, loras: Vec::new() };
@@ -57,7 +43,7 @@ impl Gateway {
         }
         let drawer = tokio::select! {
             drawer = self.asked_of_others(&newest.1) => drawer,
-            () = self.parts.clock.sleep(TOLD_MAX) => None,
+            () = self.clock.sleep(TOLD_MAX) => None,
         };
         let Some(drawer) = drawer else {
             return Drawer { guided: self.model_is_guided(), ..Drawer::default() };
@@ -70,8 +56,13 @@ impl Gateway {
     /// Returns the active version's label, or without one the model of the node that started last.
     /// Empty until a node has loaded a model.
     pub fn newest_model(&self) -> String {
-        let active =
-            self.view().state.registry().active_version().map(|it| it.manifest.label().to_string());
+        let active = self
+            .replica
+            .view()
+            .state
+            .registry()
+            .active_version()
+            .map(|it| it.manifest.label().to_string());
         active.unwrap_or_else(|| self.newest().1)
     }
 
@@ -94,21 +85,20 @@ impl Gateway {
     }
 
     /// Returns this node's engine if it is ready, and no other version is the only one served.
-    pub(crate) fn serving_engine(&self) -> Option<EngineInfo> {
-        let EngineState::Ready(info) =
-            self.parts.examined.engine.as_ref()?.ready().borrow().clone()
+    fn serving_engine(&self) -> Option<EngineInfo> {
+        let EngineState::Ready(info) = self.examined.engine.as_ref()?.ready().borrow().clone()
         else {
             return None;
         };
         info.images?;
-        let state = self.view().state;
+        let state = self.replica.state();
         let active = state.registry().active_version().filter(|_| !state.allows_mixed_versions());
         active.is_none_or(|active| **active.manifest.label() == *info.model).then_some(info)
     }
 
-    /// Returns the highest incarnation among the nodes with a model, and [`Gateway::newest_model`].
+    /// Returns the highest incarnation among the nodes with a model, and [`Models::newest_model`].
     fn newest(&self) -> (u64, String) {
-        let state = self.view().state;
+        let state = self.replica.state();
         let loaded =
             state.nodes_of(None).map(|(_, node)| node).filter(|node| !node.model.is_empty());
         let newest = loaded.max_by_key(|node| node.incarnation);
@@ -118,13 +108,13 @@ impl Gateway {
     }
 
     async fn asked_of_others(&self, model: &str) -> Option<Drawer> {
-        let (state, status) = (self.view().state, self.raft_status());
+        let (state, status) = (self.replica.state(), self.replica.raft_status());
         let draws = |node: &Node| !model.is_empty() && *node.model == *model;
         let others = state.nodes_of(None).filter(|(id, node)| *id != status.node && draws(node));
         let addresses = others.filter_map(|(id, _)| status.addresses.get(&id)).take(ASKED_MAX);
-        let cluster = self.cluster();
+        let cluster = self.replica.cluster();
         let ask = |address: &String| {
-            let peer = self.parts.leader.lines.peer(address, Purpose::Control);
+            let peer = self.replica.leader.lines.peer(address, Purpose::Control);
             let request = GreetRequest { cluster: cluster.clone(), node: status.node.0 };
             Box::pin(async move {
                 let greeted = peer.map_err(drop)?.greet(Request::new(request)).await;

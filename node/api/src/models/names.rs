@@ -1,8 +1,9 @@
 //! Reads the names by which each API's clients select a model version or a pool, and tells them
 //! from the names of other products' models.
 
+use super::Models;
+use crate::RequestContext;
 use crate::messages::{warning, warnings};
-use crate::{Gateway, RequestContext};
 use atelier_engine::port::EngineState;
 use atelier_prompt::label::{BASE, DISTILLED, name_of};
 use atelier_proto::client::v1 as wire;
@@ -17,11 +18,11 @@ const TITLE_DIGITS: usize = 10;
 /// Titles of other checkpoints have the same form, so only the family identifies ours.
 const FAMILIES: [&str; 2] = [DISTILLED, BASE];
 
-impl Gateway {
+impl Models {
     /// Returns the active version's label; empty until a node has loaded a model.
     pub fn active_model(&self) -> String {
         let active = Some(self.newest_model()).filter(|model| !model.is_empty());
-        let own = || match &*self.parts.examined.engine.as_ref()?.ready().borrow() {
+        let own = || match &*self.examined.engine.as_ref()?.ready().borrow() {
             EngineState::Ready(info) => info.images.map(|_| info.model.clone()),
             _ => None,
         };
@@ -35,7 +36,7 @@ impl Gateway {
 
     /// Returns the name of each registered version, by its label.
     pub fn version_names(&self) -> BTreeMap<String, String> {
-        let state = self.view().state;
+        let state = self.replica.state();
         let named = state.registry().versions.iter().filter(|version| !version.name.is_empty());
         named.map(|it| (it.manifest.label().to_string(), it.name.clone())).collect()
     }
@@ -43,16 +44,16 @@ impl Gateway {
     /// Lists the image model's family, its versions' labels and registered names, and served models.
     pub fn model_names(&self) -> Vec<String> {
         let (labels, family, state) =
-            (self.served_versions(), self.model_name(), self.view().state);
+            (self.served_versions(), self.model_name(), self.replica.state());
         let versions = labels.iter().filter_map(|label| state.registry().find(label));
         let named = versions.map(|it| it.name.clone()).filter(|name| *name != family).collect();
         let names = [vec![family], labels, named, self.served_models()];
         names.concat().into_iter().filter(|name| !name.is_empty()).collect()
     }
 
-    /// As [`Gateway::model_names`], with the `openai-images` pools that admit a tenant.
+    /// As [`Models::model_names`], with the `openai-images` pools that admit a tenant.
     pub fn model_names_for(&self, tenant: &str) -> Vec<String> {
-        let (mut names, state) = (self.model_names(), self.view().state);
+        let (mut names, state) = (self.model_names(), self.replica.state());
         for (name, _) in state.pools() {
             let is_usable = self.pool_named(name) == Some(Protocol::OpenAiImages);
             if is_usable && state.pool_admits(name, tenant) && !names.iter().any(|it| it == name) {
@@ -67,18 +68,18 @@ impl Gateway {
     /// A version of exactly this name comes first. So does the active family before a ComfyUI pool,
     /// which could only refuse the request.
     pub fn pool_named(&self, name: &str) -> Option<Protocol> {
-        let state = self.view().state;
+        let state = self.replica.state();
         let protocol = state.pool(name)?.protocol;
         let is_taken = state.registry().versions.iter().any(|version| version.name == name)
             || protocol == Protocol::ComfyUi && name == self.model_name();
         (!is_taken).then_some(protocol)
     }
 
-    /// As [`Gateway::pool_named`], but first catches up with the leader if this node does not know
+    /// As [`Models::pool_named`], but first catches up with the leader if this node does not know
     /// the name. Without a leader, the job's proposal reports the failure.
     pub async fn find_pool(&self, context: &RequestContext, name: &str) -> Option<Protocol> {
         if is_pool_name(name) && self.pool_named(name).is_none() && !self.is_built_in(name) {
-            let _ = context.run(Box::pin(self.freshen(context))).await;
+            let _ = context.run(Box::pin(self.replica.freshen(context))).await;
         }
         self.pool_named(name)
     }
@@ -110,7 +111,7 @@ impl Gateway {
         if !job.model.is_empty() {
             return job.model.clone();
         }
-        let state = self.view().state;
+        let state = self.replica.state();
         let stored = job.job_id.parse().ok().and_then(|id| state.job(id));
         let pinned = stored.and_then(|job| job.submit.model.as_deref());
         let worker = state.node(NodeId(job.node)).map(|node| &*node.model);
@@ -122,7 +123,7 @@ impl Gateway {
     /// `models.allow_mixed` lets nodes serve.
     pub fn served_versions(&self) -> Vec<String> {
         let mut labels = vec![self.active_model()];
-        let state = self.view().state;
+        let state = self.replica.state();
         if state.allows_mixed_versions() {
             for (_, node) in state.nodes_of(None) {
                 if !labels.iter().any(|label| **label == *node.model) {
@@ -136,7 +137,7 @@ impl Gateway {
 
     /// Returns the label of the served version with this name, label or start of an id.
     pub fn served_version(&self, text: &str) -> Option<String> {
-        let state = self.view().state;
+        let state = self.replica.state();
         let registered = state.registry().find(text).map(|version| version.manifest.label());
         let text = text.to_ascii_lowercase();
         self.served_versions().into_iter().find(|label| match registered {
@@ -154,7 +155,7 @@ impl Gateway {
         version.unwrap_or_else(|| text.to_owned())
     }
 
-    /// As [`Gateway::version_named`], for a field that may also hold any other name, such as `dall-e-3`.
+    /// As [`Models::version_named`], for a field that may also hold any other name, such as `dall-e-3`.
     ///
     /// The family's name always means the active version, even if a version has the same name.
     pub fn pin_if_version(&self, text: &str) -> String {
@@ -165,6 +166,11 @@ impl Gateway {
     fn version_name<'a>(&self, text: &'a str) -> Option<&'a str> {
         let is_version = self.is_version_name(text) || self.served_version(text).is_some();
         (is_version && text != name_of(&self.active_model())).then_some(text)
+    }
+
+    /// Lists the served models in this node's state.
+    pub fn served_models(&self) -> Vec<String> {
+        self.replica.state().served_models().into_iter().map(str::to_owned).collect()
     }
 }
 

@@ -1,13 +1,12 @@
 //! Resolves the model version that a job names.
 
-use super::{excerpt, name_of};
-use crate::Gateway;
-use crate::jobs::submit::level_needed;
+use super::{Models, excerpt, name_of};
 use crate::messages::errors;
+use crate::replica::level_needed;
 use atelier_state::{State, features};
 use tonic::{Code, Status};
 
-impl Gateway {
+impl Models {
     /// Whether a text selects a model version: a name or an id that the cluster knows, or anything
     /// of the form `FAMILY@DIGITS`.
     pub fn is_version_name(&self, text: &str) -> bool {
@@ -15,7 +14,7 @@ impl Gateway {
             let is_hex = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
             !family.is_empty() && !digits.is_empty() && is_hex
         });
-        is_label || label_of(&self.view().state, text).is_some()
+        is_label || label_of(&self.replica.state(), text).is_some()
     }
 
     /// Returns the label that a job is pinned to; empty if it is not pinned.

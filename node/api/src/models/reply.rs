@@ -1,6 +1,6 @@
 //! Converts the registry to the client protocol.
 
-use crate::Gateway;
+use super::Models;
 use crate::members::Roster;
 use atelier_cluster::status::mismatch::loaded_own;
 use atelier_engine::text_to_image::blob_to_wire;
@@ -13,7 +13,7 @@ use atelier_state::{NodeId, State};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 
-impl Gateway {
+impl Models {
     /// Describes the local view's registry, with the progress of the members that lack a version.
     pub(super) async fn models_reply(&self, alive: &BTreeSet<NodeId>) -> wire::ModelsReply {
         self.models_reply_of(Roster::All, alive).await
@@ -24,9 +24,9 @@ impl Gateway {
         roster: Roster,
         alive: &BTreeSet<NodeId>,
     ) -> wire::ModelsReply {
-        let state = self.view().state;
+        let state = self.replica.state();
         let mut reply = models_of(roster, &state, alive);
-        if let Some(models) = &self.parts.models {
+        if let Some(models) = &self.store {
             let versions = &reply.versions;
             let lacks_version = |node: &&mut wire::NodeModel| {
                 node.alive

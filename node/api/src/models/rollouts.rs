@@ -1,9 +1,9 @@
 //! Operations that start, promote and roll back a rollout. The leader drives everything between.
 
-use super::{find, name_of, reply};
+use super::{Models, find, name_of, reply};
+use crate::RequestContext;
 use crate::error::refused;
 use crate::messages::errors;
-use crate::{Gateway, RequestContext};
 use atelier_cluster::leader::rollout::choose_canary;
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::SOAK_S_MAX;
@@ -17,18 +17,18 @@ use tonic::{Code, Status};
 
 const SHARE_PERCENT_DEFAULT: u32 = 10;
 const SOAK_S_DEFAULT: u32 = 300;
-impl Gateway {
+impl Models {
     /// Starts a rollout, or in a dry run returns the one that would start.
     pub async fn start_rollout(
         &self,
         context: &RequestContext,
         request: wire::StartRolloutRequest,
     ) -> Result<wire::ModelsReply, Status> {
-        self.measured(context, "StartRollout", async {
-            let author = self.author(context, request.author.clone())?;
+        let operation = async {
+            let author = self.replica.author(context, request.author.clone())?;
             let alive = self.prepare_registry_change(context).await?;
             if request.dry_run {
-                let state = self.view().state;
+                let state = self.replica.state();
                 let change = start(&state, &request, self.request_id(0), &alive)?;
                 let rollout = dry_run(state, &Command::registry(change, author.at_ms), &alive)?;
                 return Ok(wire::ModelsReply { rollout, ..self.models_reply(&alive).await });
@@ -42,8 +42,8 @@ impl Gateway {
             })
             .await?;
             Ok(self.models_reply(&alive).await)
-        })
-        .await
+        };
+        self.requests.measured(context, "StartRollout", operation).await
     }
 
     /// Ends the canary phase. Succeeds without a change if the rollout is past it.
@@ -52,14 +52,14 @@ impl Gateway {
         context: &RequestContext,
         request: wire::PromoteRolloutRequest,
     ) -> Result<wire::ModelsReply, Status> {
-        self.measured(context, "PromoteRollout", async {
-            let author = self.author(context, request.author)?;
+        let operation = async {
+            let author = self.replica.author(context, request.author)?;
             let alive = self.prepare_registry_change(context).await?;
             let decide = |state: &State| promotion(numbered(state, request.rollout)?);
             self.change_registry(context, author, "promoting the rollout", decide).await?;
             Ok(self.models_reply(&alive).await)
-        })
-        .await
+        };
+        self.requests.measured(context, "PromoteRollout", operation).await
     }
 
     /// Aborts the rollout in progress, or reverts the last one if it has succeeded.
@@ -68,8 +68,8 @@ impl Gateway {
         context: &RequestContext,
         request: wire::RollBackRequest,
     ) -> Result<wire::ModelsReply, Status> {
-        self.measured(context, "RollBack", async {
-            let author = self.author(context, request.author)?;
+        let operation = async {
+            let author = self.replica.author(context, request.author)?;
             let alive = self.prepare_registry_change(context).await?;
             let (request_id, reason) = (self.request_id(request.request_id), author.why.clone());
             self.change_registry(context, author, "rolling back", |state| {
@@ -89,8 +89,8 @@ impl Gateway {
             })
             .await?;
             Ok(self.models_reply(&alive).await)
-        })
-        .await
+        };
+        self.requests.measured(context, "RollBack", operation).await
     }
 
     /// Returns the client's request id, or a random one in place of 0.
@@ -99,7 +99,7 @@ impl Gateway {
             return sent;
         }
         let mut random = [0; 8];
-        self.parts.entropy.fill(&mut random);
+        self.entropy.fill(&mut random);
         u64::from_be_bytes(random) | (1 << 63)
     }
 }

@@ -1,10 +1,10 @@
 //! Operations that receive the files of a model version or a LoRA, piece by piece.
 
-use super::malformed;
+use super::{Models, malformed};
+use crate::RequestContext;
 use crate::error::unavailable;
 use crate::messages::errors;
-use crate::{Gateway, RequestContext};
-use atelier_artifacts::models::{Models, UploadError};
+use atelier_artifacts::models::UploadError;
 use atelier_engine::text_to_image::blob_from_wire;
 use atelier_ports::model_store::ModelStoreError;
 use atelier_proto::client::v1 as wire;
@@ -13,15 +13,15 @@ use atelier_state::registry::{ManifestError, StorageFaultKind};
 use std::sync::Arc;
 use tonic::{Code, Status};
 
-impl Gateway {
+impl Models {
     /// Begins or resumes an upload, and returns the pieces that this node lacks.
     pub(crate) async fn begin_file_upload(
         &self,
         context: &RequestContext,
         request: wire::BeginUploadRequest,
     ) -> Result<wire::BeginUploadReply, Status> {
-        self.measured(context, "BeginUpload", async {
-            self.check_stays()?;
+        let operation = async {
+            self.requests.check_stays()?;
             if !(1..=MANIFEST_FILES_MAX).contains(&request.files.len()) {
                 let error = ManifestError::Count(request.files.len());
                 return Err(errors::invalid_request(error).status(Code::InvalidArgument));
@@ -34,8 +34,8 @@ impl Gateway {
             let missing = self.model_store()?.begin_upload(files).await.map_err(not_uploaded)?;
             let files = missing.into_iter().map(|pieces| wire::MissingPieces { pieces }).collect();
             Ok(wire::BeginUploadReply { files })
-        })
-        .await
+        };
+        self.requests.measured(context, "BeginUpload", operation).await
     }
 
     /// Verifies and stores one piece of a file.
@@ -44,26 +44,23 @@ impl Gateway {
         context: &RequestContext,
         request: wire::PutPieceRequest,
     ) -> Result<wire::PutPieceReply, Status> {
-        self.measured(context, "PutPiece", async {
+        let operation = async {
             let digest = request.digest.parse();
             let digest = digest
                 .map_err(|error| errors::invalid_request(error).status(Code::InvalidArgument))?;
             let stored = self.model_store()?.put_piece(digest, request.piece, request.data).await;
             stored.map(|()| wire::PutPieceReply {}).map_err(not_uploaded)
-        })
-        .await
+        };
+        self.requests.measured(context, "PutPiece", operation).await
     }
 
     /// Returns the store of model files.
-    pub(crate) fn model_store(&self) -> Result<&Arc<Models>, Status> {
-        self.parts
-            .models
-            .as_ref()
-            .ok_or_else(|| errors::no_model_store().status(Code::Unimplemented))
+    pub(crate) fn model_store(&self) -> Result<&Arc<atelier_artifacts::models::Models>, Status> {
+        self.store.as_ref().ok_or_else(|| errors::no_model_store().status(Code::Unimplemented))
     }
 }
 
-pub(super) fn not_uploaded(error: UploadError) -> Status {
+pub(crate) fn not_uploaded(error: UploadError) -> Status {
     match error {
         UploadError::Invalid(why) => errors::invalid_request(why).status(Code::InvalidArgument),
         UploadError::NotBegun => errors::upload_not_begun().status(Code::NotFound),

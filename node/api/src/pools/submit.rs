@@ -4,14 +4,14 @@
 //! state and never proposed: if its first job were purged meanwhile, it would be accepted as a new
 //! job whose inputs nobody has checked.
 
-use super::{admitting_pool, default_pool, tenant_of};
+use super::{Pools, admitting_pool, default_pool};
+use crate::admission::capacity::Capacity;
 use crate::convert::{self, NewJob};
 use crate::error::{refused, unavailable};
 use crate::input_images::Uploader;
-use crate::jobs::submit::Capacity;
-use crate::jobs::unknown_field_warnings;
 use crate::messages::{pools as text, warnings};
-use crate::{CATCH_UP_MAX, Gateway, RequestContext, warning};
+use crate::resolver::request::unknown_field_warnings;
+use crate::{CATCH_UP_MAX, RequestContext, warning};
 use atelier_ports::view::View;
 use atelier_proto::client::v1 as wire;
 use atelier_state::lists::PhaseKind;
@@ -41,7 +41,7 @@ enum Prepared {
     Repeat(Reply),
 }
 
-impl Gateway {
+impl Pools {
     /// Parses a graph, or the body of ComfyUI's `POST /prompt`, on a blocking thread.
     ///
     /// # Errors
@@ -51,10 +51,10 @@ impl Gateway {
         context: &RequestContext,
         json: Bytes,
     ) -> Result<Request, Status> {
-        context.run(self.beside(move || Ok(Request::parse(&json)))).await?.map_err(invalid)
+        context.run(self.requests.beside(move || Ok(Request::parse(&json)))).await?.map_err(invalid)
     }
 
-    /// As [`Gateway::submit_workflow`], for a workflow that is still JSON.
+    /// As [`Pools::submit_workflow`], for a workflow that is still JSON.
     pub async fn submit_workflow_json(
         &self,
         context: &RequestContext,
@@ -63,7 +63,7 @@ impl Gateway {
         json: Bytes,
     ) -> Result<wire::SubmitReply, Status> {
         let read = self.read_workflow(context, json).await;
-        let mut request = read.inspect_err(|status| self.count_submitted(Err(status)))?;
+        let mut request = read.inspect_err(|status| self.admission.count_submitted(Err(status)))?;
         // Only ComfyUI's own routes take a job's id from there.
         request.unknown_fields.extend(request.prompt_id.take().map(|_| "prompt_id".to_owned()));
         self.submit_workflow(context, job, pool, request).await
@@ -73,7 +73,7 @@ impl Gateway {
     /// accepted job gets that job, whatever has changed since.
     ///
     /// # Errors
-    /// As [`Gateway::comfy_pool`], and as any submission. INVALID_ARGUMENT for a node class that
+    /// As [`Pools::comfy_pool`], and as any submission. INVALID_ARGUMENT for a node class that
     /// the pool cannot run, and NOT_FOUND for an input that has expired or is another tenant's.
     pub async fn submit_workflow(
         &self,
@@ -84,8 +84,8 @@ impl Gateway {
     ) -> Result<wire::SubmitReply, Status> {
         // Boxed, because each caller that nests this large future multiplies it on the stack.
         let accept = Box::pin(self.accept_workflow(context, job, pool, request));
-        let result = self.measured(context, "SubmitWorkflow", accept).await;
-        self.count_submitted(result.as_ref().map(|reply| reply.duplicate));
+        let result = self.requests.measured(context, "SubmitWorkflow", accept).await;
+        self.admission.count_submitted(result.as_ref().map(|reply| reply.duplicate));
         result
     }
 
@@ -96,34 +96,35 @@ impl Gateway {
         pool: &str,
         request: Request,
     ) -> Result<wire::SubmitReply, Status> {
-        self.check_stays()?;
-        let (begun, keep) = (self.parts.clock.now(), job.keep);
-        self.parts.clock.settled().await;
-        job.tenant = tenant_of(context, &job.tenant).to_owned();
+        self.requests.check_stays()?;
+        let (begun, keep) = (self.clock.now(), job.keep);
+        self.clock.settled().await;
+        job.tenant = context.tenant_of(&job.tenant).to_owned();
         let warnings = warnings_of(&job, &request);
         job.warnings.extend(warnings);
-        let workflow = self.beside(move || Ok(Workflow::of(request))).await?.map_err(invalid)?;
+        let workflow =
+            self.requests.beside(move || Ok(Workflow::of(request))).await?.map_err(invalid)?;
         let job = convert::new_workflow(job, workflow.parameters.clone(), context)?;
         let prepared = tokio::select! {
             biased;
             prepared = self.prepare_workflow(context, &job, pool, &workflow) => prepared?,
-            () = self.parts.clock.sleep(self.time_left(context, begun)) => {
+            () = self.clock.sleep(self.replica.time_left(context, begun)) => {
                 return Err(unavailable(text::workflow_not_stored_in_time(), None));
             }
         };
         drop(workflow);
         let reply = match prepared {
-            Prepared::Repeat(reply) => self.submitted(reply)?,
+            Prepared::Repeat(reply) => self.admission.submitted(reply)?,
             Prepared::New(pool) => {
                 let webhook = job.webhook.clone();
-                let submit = job.stamped(self.stamp(&self.view().state));
+                let submit = job.stamped(self.admission.stamp(&self.replica.state()));
                 let submit = Submit { queue: Some(pool.into()), ..submit };
-                let (deadline, now) = (self.time_left(context, begun), self.parts.clock.now());
-                self.propose_job(submit, webhook, deadline, now).await?
+                let (deadline, now) = (self.replica.time_left(context, begun), self.clock.now());
+                self.admission.propose_job(submit, webhook, deadline, now).await?
             }
         };
         if keep {
-            self.keep_repeated(context, &reply).await?;
+            self.archive.keep_repeated(context, &reply).await?;
         }
         Ok(reply)
     }
@@ -136,13 +137,13 @@ impl Gateway {
         pool: &str,
         workflow: &Workflow,
     ) -> Result<Prepared, Status> {
-        let seen = self.view().applied;
+        let seen = self.replica.view().applied;
         let prepared = self.prepare_in_view(context, job, pool, workflow).await;
         if matches!(prepared, Ok(Prepared::New(_))) {
             return prepared;
         }
-        self.know_the_newest(CATCH_UP_MAX).await?;
-        if self.view().applied == seen {
+        self.replica.know_the_newest(CATCH_UP_MAX).await?;
+        if self.replica.view().applied == seen {
             return prepared;
         }
         self.prepare_in_view(context, job, pool, workflow).await
@@ -155,11 +156,11 @@ impl Gateway {
         named: &str,
         workflow: &Workflow,
     ) -> Result<Prepared, Status> {
-        let View { state, applied } = self.view();
-        let mut submit = job.clone().stamped(self.stamp(&state));
+        let View { state, applied } = self.replica.view();
+        let mut submit = job.clone().stamped(self.admission.stamp(&state));
         submit.queue = intended_pool(&state, &submit, named).map(Into::into);
         if let Some(target) = &job.webhook {
-            self.check_can_deliver()?;
+            self.webhooks.check_can_deliver()?;
             state.check_webhook(&submit, target).map_err(|refusal| refused(&refusal))?;
         }
         if let Some(repeat) = state.reply_to_repeat(applied, &submit) {
@@ -167,17 +168,17 @@ impl Gateway {
         }
         let pool = admitting_pool(&state, named, &submit.tenant)?;
         if submit.keep {
-            self.check_can_keep(&state)?;
+            self.archive.check_can_keep(&state)?;
         }
         check_queue_room(&state, &pool, &submit.tenant).map_err(|refusal| refused(&refusal))?;
-        Capacity::beside(&state, self).take(&state, &submit)?;
+        Capacity::beside(&state, &self.admission).take(&state, &submit)?;
         drop(state);
-        self.check_key_limits_of(context, &submit).await?;
+        self.admission.check_key_limits_of(context, &submit).await?;
         self.check_classes(&pool, workflow).await?;
         for name in &workflow.inputs {
-            self.renew_input(&submit.tenant, name).await?;
+            self.inputs.renew_input(&submit.tenant, name).await?;
         }
-        self.keep(&Uploader::of(&submit.tenant), workflow.stored.clone()).await?;
+        self.inputs.keep(&Uploader::of(&submit.tenant), workflow.stored.clone()).await?;
         Ok(Prepared::New(pool))
     }
 
@@ -187,7 +188,7 @@ impl Gateway {
         if let Some((node, class)) = classes.clone().find(|it| it.1 == SOCKET_OUTPUT_CLASS) {
             return Err(text::workflow_class_unsupported(node, class).status(Code::InvalidArgument));
         }
-        let catalog = self.pool_catalog(pool).await.ok().filter(|it| it.is_complete());
+        let catalog = self.catalogs.pool_catalog(pool).await.ok().filter(|it| it.is_complete());
         match catalog.and_then(|catalog| classes.find(|(_, class)| !catalog.has_class(class))) {
             Some((node, class)) => {
                 Err(text::workflow_class_unknown(node, class, pool).status(Code::InvalidArgument))

@@ -34,15 +34,18 @@ impl World {
         let (blob, data) = (blob(data), Bytes::copy_from_slice(sent));
         let outline = Bytes::copy_from_slice(&blob.digest.0);
         let files = vec![wire::UploadFile { content: Some(blob_to_wire(blob)), outline }];
-        self.gateway.begin_file_upload(&context(), wire::BeginUploadRequest { files }).await?;
+        self.gateway
+            .models
+            .begin_file_upload(&context(), wire::BeginUploadRequest { files })
+            .await?;
         let piece = wire::PutPieceRequest { digest: blob.digest.to_string(), piece: 0, data };
-        self.gateway.store_piece(&context(), piece).await
+        self.gateway.models.store_piece(&context(), piece).await
     }
 
     async fn add_lora(&self, name: &str, data: &[u8]) -> Result<wire::ListLorasReply, Status> {
         self.upload(data, data).await?;
         let request = wire::AddLoraRequest { name: name.into(), files: files(data), author: None };
-        self.gateway.register_lora(&context(), request).await
+        self.gateway.adapters.register_lora(&context(), request).await
     }
 
     /// Submits a job whose client claims other files, and returns the weights that it gets.
@@ -51,8 +54,8 @@ impl World {
         let asked = wire::TextToImage { prompt: "a cat".to_owned(), loras, ..Default::default() };
         let parameters = Some(wire::submit_request::Parameters::TextToImage(asked));
         let request = wire::SubmitRequest { parameters, idempotency_key: key.into(), ..cat() };
-        let job = id(&self.gateway.submit_job(&context(), request).await?);
-        let submit = self.gateway.view().state.job(job).expect("it exists").submit.clone();
+        let job = id(&self.gateway.submissions.submit_job(&context(), request).await?);
+        let submit = self.gateway.replica.view().state.job(job).expect("it exists").submit.clone();
         Ok(loras_of(&submit.kind, &submit.parameters)[0].weights)
     }
 }
@@ -68,10 +71,19 @@ async fn a_retried_job_keeps_its_lora_after_it_is_replaced_or_removed() {
 
     let remove = wire::RemoveLoraRequest { name: "ink".to_owned(), author: None };
     assert_eq!(
-        world.gateway.unregister_lora(&context(), remove.clone()).await.expect("accepted").loras,
+        world
+            .gateway
+            .adapters
+            .unregister_lora(&context(), remove.clone())
+            .await
+            .expect("accepted")
+            .loras,
         []
     );
-    assert_eq!(refusal(world.gateway.unregister_lora(&context(), remove).await).0, Code::NotFound);
+    assert_eq!(
+        refusal(world.gateway.adapters.unregister_lora(&context(), remove).await).0,
+        Code::NotFound
+    );
     assert_eq!(refusal(world.resolved("INK", "").await).1, "lora_none_loaded");
     assert_eq!(world.resolved("INK", "key").await.expect("accepted"), blob(&old));
 }
@@ -79,7 +91,7 @@ async fn a_retried_job_keeps_its_lora_after_it_is_replaced_or_removed() {
 #[tokio::test]
 async fn a_new_file_in_the_folder_is_found_until_a_registered_lora_hides_it() {
     let (world, directory) = node_with_store();
-    assert!(world.gateway.drawer().await.loras.is_empty());
+    assert!(world.gateway.adapters.drawer().await.loras.is_empty());
     std::fs::write(directory.path().join("model/loras/ink.safetensors"), weights(1))
         .expect("writable");
     assert_eq!(world.resolved("ink", "").await.expect("accepted"), blob(&weights(1)));
@@ -87,7 +99,7 @@ async fn a_new_file_in_the_folder_is_found_until_a_registered_lora_hides_it() {
     let listed = world.add_lora("ink", &weights(2)).await.expect("accepted").loras;
     assert_eq!((listed.len(), listed[0].registered, &listed[0].nodes[..]), (1, true, &[1][..]));
     assert_eq!(world.resolved("ink", "").await.expect("accepted"), blob(&weights(2)));
-    assert_eq!(world.gateway.drawer().await.loras, ["ink"]);
+    assert_eq!(world.gateway.adapters.drawer().await.loras, ["ink"]);
 }
 
 #[tokio::test]

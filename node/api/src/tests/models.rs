@@ -84,7 +84,7 @@ type ModelsResult = Result<wire::ModelsReply, Status>;
 impl World {
     async fn adopt(&self, name: &str) -> ModelsResult {
         let request = wire::AdoptModelRequest { name: name.to_owned(), author: None };
-        self.gateway.adopt_version(&context(), request).await
+        self.gateway.models.adopt_version(&context(), request).await
     }
 
     pub(super) async fn add(&self, name: &str, manifest: &Manifest) -> ModelsResult {
@@ -94,27 +94,39 @@ impl World {
         });
         let (name, family) = (name.to_owned(), manifest.family().to_owned());
         let request = wire::AddModelRequest { name, family, files: files.collect(), author: None };
-        self.gateway.add_version(&context(), request).await
+        self.gateway.models.add_version(&context(), request).await
     }
 
     async fn start(&self, request: wire::StartRolloutRequest) -> Result<wire::Rollout, Status> {
-        Ok(self.gateway.start_rollout(&context(), request).await?.rollout.expect("it exists"))
+        Ok(self
+            .gateway
+            .models
+            .start_rollout(&context(), request)
+            .await?
+            .rollout
+            .expect("it exists"))
     }
 
     async fn roll_back(&self, rollout: u64, request_id: u64) -> Result<wire::Rollout, Status> {
         let request = wire::RollBackRequest { rollout, request_id, author: None };
-        Ok(self.gateway.roll_back(&context(), request).await?.rollout.expect("it exists"))
+        Ok(self.gateway.models.roll_back(&context(), request).await?.rollout.expect("it exists"))
     }
 
     async fn promote(&self, rollout: u64) -> Result<wire::Rollout, Status> {
         let request = wire::PromoteRolloutRequest { rollout, author: None };
-        Ok(self.gateway.promote_rollout(&context(), request).await?.rollout.expect("it exists"))
+        Ok(self
+            .gateway
+            .models
+            .promote_rollout(&context(), request)
+            .await?
+            .rollout
+            .expect("it exists"))
     }
 
     async fn submit_to(&self, version: &str, key: &str) -> Result<wire::SubmitReply, Status> {
         let (model_version, idempotency_key) = (version.to_owned(), key.to_owned());
         let request = wire::SubmitRequest { model_version, idempotency_key, ..cat() };
-        self.gateway.submit_job(&context(), request).await
+        self.gateway.submissions.submit_job(&context(), request).await
     }
 
     fn change(&self, change: RegistryChange) {
@@ -140,12 +152,13 @@ impl World {
     }
 
     async fn finding(&self, check: &str) -> wire::Finding {
-        let findings = self.gateway.examine_self().await.findings;
+        let findings = self.gateway.diagnostics.examine_self().await.findings;
         findings.into_iter().find(|finding| finding.check == check).expect(check)
     }
 
     fn assert_sample(&self, sample: &str) {
-        let (state, raft) = (&self.gateway.view().state, &self.gateway.raft_status());
+        let (state, raft) =
+            (&self.gateway.replica.view().state, &self.gateway.replica.raft_status());
         let now_ms = self.gateway.parts.clock.wall_ms();
         let text =
             self.gateway.parts.metrics.render(&Observed { state, raft, ready: true, now_ms });
@@ -173,7 +186,7 @@ async fn versions_are_added_once_and_removed_unless_in_use() {
     let world = two_versions().await;
     let remove = async |name: &str| {
         let request = wire::RemoveModelRequest { name: name.to_owned(), author: None };
-        world.gateway.remove_version(&context(), request).await
+        world.gateway.models.remove_version(&context(), request).await
     };
     assert_eq!(world.add("v2", &manifest(2)).await.expect("accepted").versions.len(), 2);
     assert_eq!(refusal(world.add("v2", &manifest(3)).await).1, "model_name_taken");
@@ -193,11 +206,12 @@ async fn a_node_with_other_files_is_reported_and_can_replace_a_lost_version() {
     let world = two_versions().await;
     world.assert_sample("atelier_model_version_mismatch{file=\"\"} 0");
     world.log.apply(&load(manifest(3)));
-    let node = world.gateway.read_models(&context()).await.expect("accepted").nodes.remove(0);
+    let node =
+        world.gateway.models.read_models(&context()).await.expect("accepted").nodes.remove(0);
     assert_eq!((node.eligible, node.differing_files), (false, vec!["vae/weights".to_owned()]));
     assert!(world.finding("model version").await.found.ends_with("vae/weights differs"));
     world.assert_sample("atelier_model_version_mismatch{file=\"vae/weights\"} 1");
-    assert_eq!(world.gateway.newest_model(), **manifest(1).label());
+    assert_eq!(world.gateway.models.newest_model(), **manifest(1).label());
 
     let adopted = world.adopt("v3").await.expect("accepted");
     assert_eq!(adopted.active, manifest(3).id().to_string());
@@ -207,12 +221,12 @@ async fn a_node_with_other_files_is_reported_and_can_replace_a_lost_version() {
 #[tokio::test]
 async fn a_rollout_starts_once_and_a_dry_run_changes_nothing() {
     let world = two_versions().await;
-    let before = world.gateway.view().applied;
+    let before = world.gateway.replica.view().applied;
     let planned = world.start(wire::StartRolloutRequest { dry_run: true, ..rollout_of("v2") });
     let wire::Rollout { number, canary, share_percent, soak_s, .. } =
         planned.await.expect("accepted");
     assert_eq!((number, canary, share_percent, soak_s), (0, 1, 10, 300));
-    assert_eq!(world.gateway.view().applied, before);
+    assert_eq!(world.gateway.replica.view().applied, before);
     assert_eq!(refusal(world.start(rollout_of("v1")).await), conflict("model_already_active"));
     let too_much = wire::StartRolloutRequest { share_percent: Some(101), ..rollout_of("v2") };
     assert_eq!(refusal(world.start(too_much).await).1, "share_out_of_range");
@@ -275,13 +289,16 @@ async fn a_full_disk_is_reported_and_prevents_another_rollout() {
 async fn a_job_gets_the_version_that_it_names_or_a_refusal() {
     let world = two_versions().await;
     let job = id(&world.submit_to("v1", "key").await.expect("accepted"));
-    let pin = world.gateway.view().state.job(job).expect("it exists").submit.model.clone();
+    let pin = world.gateway.replica.view().state.job(job).expect("it exists").submit.model.clone();
     assert_eq!(pin.as_ref(), Some(manifest(1).label()));
     assert_eq!(refusal(world.submit_to("v2", "").await), conflict("model_version_inactive"));
     assert_eq!(refusal(world.submit_to("v3", "").await).0, Code::NotFound);
     assert_eq!(refusal(world.submit_to("v2", "key").await).1, "idempotency_conflict");
     let names = ["v2", "other@00ff", "dall-e-3", "me@example.com"];
-    assert_eq!(names.map(|name| world.gateway.is_version_name(name)), [true, true, false, false]);
+    assert_eq!(
+        names.map(|name| world.gateway.models.is_version_name(name)),
+        [true, true, false, false]
+    );
 
     let token = world.assign(job, NODE.0);
     let fail = Fail { job, token, error: "bad".to_owned(), permanent: true, finished_ms: 1 };
@@ -289,7 +306,7 @@ async fn a_job_gets_the_version_that_it_names_or_a_refusal() {
     world.log.apply(&load(manifest(2)));
     world.adopt("v2").await.expect("accepted");
     assert!(world.submit_to("v1", "key").await.expect("accepted").duplicate);
-    let retried = world.gateway.retry(&context(), &job.to_string()).await;
+    let retried = world.gateway.submissions.retry(&context(), &job.to_string()).await;
     assert_eq!(refusal(retried), conflict("model_version_inactive"));
 }
 
@@ -299,7 +316,7 @@ async fn an_old_cluster_accepts_a_version_only_if_every_engine_has_it() {
     world.log.apply(&load(manifest(1))[..1]);
     let digits = &manifest(1).id().to_string()[..12];
     let job = id(&world.submit_to(digits, "").await.expect("accepted"));
-    assert_eq!(world.gateway.view().state.job(job).expect("it exists").submit.model, None);
+    assert_eq!(world.gateway.replica.view().state.job(job).expect("it exists").submit.model, None);
     world.register(2);
     assert_eq!(refusal(world.submit_to(digits, "").await), conflict("pin_needs_level"));
 }
@@ -310,7 +327,8 @@ async fn probes_are_shown_only_to_callers_who_see_all_images() {
     let world = two_versions().await;
     world.probe(world.start(rollout_of("v2")).await.expect("started").number);
     for (role, is_hidden) in [(Role::Operate, false), (Role::View, true), (Role::Generate, true)] {
-        let reply = world.gateway.read_models(&tenants::keyed(role, "shop")).await.expect("read");
+        let reply =
+            world.gateway.models.read_models(&tenants::keyed(role, "shop")).await.expect("read");
         assert_eq!(reply.rollout.expect("it exists").probes.is_empty(), is_hidden, "{role:?}");
     }
 }

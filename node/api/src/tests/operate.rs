@@ -77,7 +77,7 @@ async fn a_batch_has_an_outcome_for_each_job_in_order() {
     let (code, _) = accepted(&outcomes[3]).expect_err("another request under the same key");
     assert_eq!(code, Code::AlreadyExists as u32);
     assert!(accepted(&outcomes[4]).is_ok());
-    assert_eq!(world.gateway.view().state.queued_count(), 2);
+    assert_eq!(world.gateway.replica.view().state.queued_count(), 2);
 
     let jobs = vec![cat(); 1_001];
     let request = Request::new(wire::SubmitBatchRequest { jobs });
@@ -159,9 +159,9 @@ async fn settings_that_are_so_already_are_not_written_again() {
         Request::new(wire::SetSettingsRequest { changes: vec![change], ..Default::default() })
     };
     let first = world.gateway.set_settings(pause()).await.expect("set").into_inner();
-    let applied = world.gateway.view().applied;
+    let applied = world.gateway.replica.view().applied;
     let again = world.gateway.set_settings(pause()).await.expect("set").into_inner();
-    assert_eq!((again.version, world.gateway.view().applied), (first.version, applied));
+    assert_eq!((again.version, world.gateway.replica.view().applied), (first.version, applied));
 }
 
 /// A change that is made and cannot be shown is an unknown outcome, and a repeat finds it made.
@@ -173,7 +173,7 @@ async fn a_change_is_never_answered_by_a_view_that_lacks_it() {
         value: Some(wire::SettingValue { value: Some(wire::setting_value::Value::Number(7)) }),
     };
     let set = || wire::SetSettingsRequest { changes: vec![change.clone()], ..Default::default() };
-    let before = world.gateway.view().state.settings_version();
+    let before = world.gateway.replica.view().state.settings_version();
     world.log.lag();
     let late = world.gateway.set_settings(Request::new(set())).await.expect_err("it is not seen");
     assert_eq!(late.code(), Code::DeadlineExceeded, "{}", late.message());
@@ -187,7 +187,7 @@ async fn a_change_is_never_answered_by_a_view_that_lacks_it() {
 #[tokio::test(start_paused = true)]
 async fn a_change_that_was_repeated_inside_is_not_refused_by_a_view_that_lags() {
     let world = leveled();
-    let expected_version = Some(world.gateway.view().state.settings_version());
+    let expected_version = Some(world.gateway.replica.view().state.settings_version());
     let change = wire::SettingChange {
         key: "queue.jobs_max".to_owned(),
         value: Some(wire::SettingValue { value: Some(wire::setting_value::Value::Number(7)) }),
@@ -208,7 +208,7 @@ async fn a_change_that_was_repeated_inside_is_not_refused_by_a_view_that_lags() 
 async fn a_cancel_that_was_repeated_inside_is_done() {
     let world = leveled();
     let job_id = world.submit().await.job_id;
-    let job = *world.gateway.view().state.jobs().next().expect("it was submitted").0;
+    let job = *world.gateway.replica.view().state.jobs().next().expect("it was submitted").0;
     let log = world.log.clone();
     log.lag();
     log.apply(&[Command::Cancel(atelier_state::Cancel {
@@ -317,12 +317,12 @@ async fn a_purge_forgets_the_oldest_in_slices_and_no_job_that_is_not_over() {
     let waiting = world.submit().await.job_id;
     let purge = |request| Atelier::purge_jobs(&world.gateway, Request::new(request));
     let phases = vec![wire::Phase::Cancelled.into()];
-    let before = world.gateway.view().applied.0;
+    let before = world.gateway.replica.view().applied.0;
     let request = wire::PurgeJobsRequest { phases, limit: 590, ..Default::default() };
     let purged = purge(request).await.expect("purged").into_inner();
     assert_eq!((purged.purged, purged.left), (590, 10));
-    assert_eq!(world.gateway.view().applied.0 - before, 3, "three slices");
-    let oldest = world.gateway.view().state.terminal_oldest().next().map(|(id, _)| *id);
+    assert_eq!(world.gateway.replica.view().applied.0 - before, 3, "three slices");
+    let oldest = world.gateway.replica.view().state.terminal_oldest().next().map(|(id, _)| *id);
     assert_eq!(oldest, Some(JobId(591)));
 
     let job_ids = vec![waiting.clone(), id_of(600)];
@@ -359,7 +359,7 @@ impl World {
         let told = |record: &atelier_state::TrailRecord| {
             format!("{}: {} ({})", record.author.who, record.act, record.author.why)
         };
-        self.gateway.view().state.trail().map(told).collect()
+        self.gateway.replica.view().state.trail().map(told).collect()
     }
 
     fn backups(&self, directory: &std::path::Path) -> Arc<Backups> {
@@ -403,7 +403,7 @@ async fn the_trail_tells_of_purges_snapshots_and_backups_and_of_none_that_failed
 
     let snapshot = || from(wire::TakeSnapshotRequest {});
     Atelier::take_snapshot(&world.gateway, snapshot()).await.expect_err("there is no disk");
-    world.gateway.parts.upkeep = Arc::new(Snapshots);
+    world.gateway.reconfigure(|parts| parts.upkeep = Arc::new(Snapshots));
     Atelier::take_snapshot(&world.gateway, snapshot()).await.expect("taken");
 
     let back_up = || from(wire::BackUpRequest {});
@@ -411,7 +411,7 @@ async fn the_trail_tells_of_purges_snapshots_and_backups_and_of_none_that_failed
     let directory = tempfile::tempdir().expect("a temporary directory");
     let backups = world.backups(directory.path());
     let running = tokio::spawn(backups.clone().run(CancellationToken::new()));
-    world.gateway.parts.backups = Some(backups);
+    world.gateway.reconfigure(|parts| parts.backups = Some(backups));
     Atelier::back_up(&world.gateway, back_up()).await.expect("made");
     running.abort();
 
@@ -432,7 +432,7 @@ async fn an_act_whose_caller_leaves_is_told_all_the_same() {
         let author = atelier_state::Author { who: "ada".to_owned(), ..Default::default() };
         (author, Duration::from_secs(5))
     };
-    let add = |doing| world.gateway.recorded("add node 2".to_owned(), by(), doing);
+    let add = |doing| world.gateway.replica.recorded("add node 2".to_owned(), by(), doing);
     let refused = std::future::ready(Err::<(), _>(Status::failed_precondition("no")));
     add(refused.boxed()).await.expect_err("refused");
     let left = add(std::future::pending().boxed()).now_or_never();
@@ -452,8 +452,8 @@ async fn settings_are_changed_by_compare_and_set() {
     assert_eq!(world.set(None, 6).await.expect("whatever it is"), 2);
     let status = world.set(None, 11).await.expect_err("out of range");
     assert_eq!(status.code(), Code::InvalidArgument);
-    assert_eq!(world.submit().await.log_index, world.gateway.view().applied.0);
-    let state = world.gateway.view().state;
+    assert_eq!(world.submit().await.log_index, world.gateway.replica.view().applied.0);
+    let state = world.gateway.replica.view().state;
     let (_, job) = state.queued().next().expect("it waits");
     assert_eq!(job.submit.attempts_max, 6, "the setting, not this peer's configuration");
     let history = world.gateway.settings_history(Request::new(Default::default())).await;
@@ -503,7 +503,7 @@ async fn a_cluster_of_the_first_level_takes_jobs_and_refuses_what_is_newer() {
 async fn a_watch_that_has_seen_more_is_sent_to_another_peer() {
     let world = leveled();
     let job_id = world.submit().await.job_id;
-    let applied = world.gateway.view().applied.0;
+    let applied = world.gateway.replica.view().applied.0;
     let watch = |after_index| {
         let request =
             wire::WatchRequest { job_id: job_id.clone(), after_index, ..Default::default() };

@@ -53,12 +53,12 @@ pub(crate) fn make_primary(state: &mut atelier_state::State) {
 impl World {
     async fn set_primary(&self, region: &str) -> Result<wire::RegionsReply, Status> {
         let request = wire::SetPrimaryRegionRequest { region: region.to_owned(), author: None };
-        self.gateway.set_primary(&context(), request).await
+        self.gateway.regions.set_primary(&context(), request).await
     }
 
     async fn switch_to(&self, region: &str, force: bool) -> Result<wire::RegionsReply, Status> {
         let request = wire::SwitchRegionRequest { region: region.to_owned(), force, author: None };
-        self.gateway.switch_active_region(&context(), request).await
+        self.gateway.regions.switch_active_region(&context(), request).await
     }
 }
 
@@ -95,7 +95,7 @@ async fn a_drill_is_recorded_at_the_time_of_the_node() {
         let drill =
             wire::Drill { target: target.to_owned(), passed: true, rto_ms: 9, at_ms: u64::MAX };
         let request = wire::RecordDrillRequest { drill: Some(drill), author: None };
-        world.gateway.record_drill_result(&context(), request).await
+        world.gateway.regions.record_drill_result(&context(), request).await
     };
     assert_eq!(refusal(record("").await).0, Code::InvalidArgument);
     let drill = record("leader").await.expect("accepted").last_drill.expect("recorded");
@@ -108,7 +108,8 @@ async fn metrics_compare_the_standby_with_the_primary() {
     let world = two_regions();
     world.set_primary("north").await.expect("accepted");
     let check = |samples: &[&str]| {
-        let (state, raft) = (&world.gateway.view().state, &world.gateway.raft_status());
+        let (state, raft) =
+            (&world.gateway.replica.view().state, &world.gateway.replica.raft_status());
         let text =
             world.gateway.metrics().render(&Observed { state, raft, ready: true, now_ms: 0 });
         for sample in samples {

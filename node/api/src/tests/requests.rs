@@ -13,8 +13,9 @@ fn request(key: &str, prompt: &str) -> wire::SubmitRequest {
 
 /// Returns whether the request was a retry, and its job's parameters.
 async fn submit(world: &World, request: wire::SubmitRequest) -> (bool, wire::TextToImage) {
-    let accepted = world.gateway.submit_job(&context(), request).await.expect("accepted");
-    let job = world.gateway.job_in_view(&accepted.job_id).expect("it exists");
+    let accepted =
+        world.gateway.submissions.submit_job(&context(), request).await.expect("accepted");
+    let job = world.gateway.jobs.job_in_view(&accepted.job_id).expect("it exists");
     let wire::job::Parameters::TextToImage(image) = job.parameters.expect("an image job");
     (accepted.duplicate, image)
 }

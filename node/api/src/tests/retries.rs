@@ -49,13 +49,15 @@ impl World {
         let files = blob.map(|weights| LoraFiles { weights, config: None });
         let lora = RegistryChange::SetLora(name.to_owned(), files);
         let controlnet = RegistryChange::set_controlnet(name, blob);
-        for change in [lora].into_iter().chain(self.gateway.has_options().then_some(controlnet)) {
+        for change in
+            [lora].into_iter().chain(self.gateway.models.has_options().then_some(controlnet))
+        {
             assert_eq!(self.log.apply(&[Command::registry(change, 1)]).replies, [Reply::Done]);
         }
     }
 
     async fn is_retry(&self, request: wire::SubmitRequest) -> bool {
-        self.gateway.submit_job(&context(), request).await.expect("accepted").duplicate
+        self.gateway.submissions.submit_job(&context(), request).await.expect("accepted").duplicate
     }
 }
 
@@ -72,7 +74,7 @@ async fn a_retry_is_the_first_job_after_its_files_and_defaults_have_changed() {
     let changes = vec![SettingChange { key: "jobs.torch_noise".to_owned(), value }];
     let author = Author { who: "ada".to_owned(), ..Author::default() };
     world.log.apply(&[Command::SetSettings(SetSettings { expected_version: 0, changes, author })]);
-    assert_eq!(world.gateway.default_noise(), "torch");
+    assert_eq!(world.gateway.models.default_noise(), "torch");
     for content in [Some(2), None] {
         world.set_files("ink", content);
         assert!(world.is_retry(asked.clone()).await);
@@ -87,7 +89,7 @@ async fn a_different_request_with_the_same_key_or_id_is_refused() {
     let first = |image: &mut wire::TextToImage| {
         (image.prompt, image.upscale) = ("a cat <lora:ink>".to_owned(), tile("ink"));
     };
-    let accepted = world.gateway.submit_job(&context(), request("k", first)).await;
+    let accepted = world.gateway.submissions.submit_job(&context(), request("k", first)).await;
     let job_id = accepted.expect("accepted").job_id;
     let changes: [fn(&mut wire::TextToImage); 10] = [
         |it| it.prompt = "a dog <lora:ink>".to_owned(),
@@ -107,7 +109,7 @@ async fn a_different_request_with_the_same_key_or_id_is_refused() {
             change(image);
         });
         for other in [wire::SubmitRequest { job_id: job_id.clone(), ..by_key.clone() }, by_key] {
-            let refused = world.gateway.submit_job(&context(), other).await;
+            let refused = world.gateway.submissions.submit_job(&context(), other).await;
             assert_eq!(refusal(refused).1, "idempotency_conflict", "change {at}");
         }
     }
@@ -120,14 +122,15 @@ async fn a_tenant_inherits_nothing_from_another() {
     let (ada, bob) = (keyed(Role::Generate, "ada"), keyed(Role::Generate, "bob"));
     let asked = request("k", |image| image.prompt = "a cat <lora:ink>".to_owned());
     world.set_files("ink", Some(1));
-    let job_id = world.gateway.submit_job(&ada, asked.clone()).await.expect("accepted").job_id;
+    let job_id =
+        world.gateway.submissions.submit_job(&ada, asked.clone()).await.expect("accepted").job_id;
     world.set_files("ink", None);
-    let by_key = world.gateway.submit_job(&bob, asked.clone()).await;
+    let by_key = world.gateway.submissions.submit_job(&bob, asked.clone()).await;
     assert_eq!(refusal(by_key).1, "lora_none_loaded");
     let by_id = wire::SubmitRequest { job_id, ..asked };
-    let refused = world.gateway.submit_job(&bob, by_id.clone()).await;
+    let refused = world.gateway.submissions.submit_job(&bob, by_id.clone()).await;
     assert_eq!(refusal(refused).1, "idempotency_conflict");
-    assert!(world.gateway.submit_job(&ada, by_id).await.expect("accepted").duplicate);
+    assert!(world.gateway.submissions.submit_job(&ada, by_id).await.expect("accepted").duplicate);
 }
 
 #[tokio::test(start_paused = true)]
@@ -137,11 +140,11 @@ async fn a_guided_job_is_found_after_the_model_has_become_a_distilled_one() {
         let mut request = GenerateRequest::new(Interface::OpenAi, "a cat".to_owned());
         (request.image.width, request.image.height, request.image.steps) = (64, 64, 1);
         (request.guidance, request.job.idempotency_key) = (Some(scale), "k".to_owned());
-        world.gateway.submit_images(&context(), request).await
+        world.gateway.submissions.submit_images(&context(), request).await
     };
     for (incarnation, model) in [(1, "z-image@0123456789ab"), (2, "z-image-turbo@0123456789ab")] {
         world.log.apply(&[register(incarnation, model)]);
-        assert_eq!(world.gateway.model_is_guided(), incarnation == 1);
+        assert_eq!(world.gateway.models.model_is_guided(), incarnation == 1);
         assert_eq!(submit(3.0).await.expect("accepted").duplicate, incarnation == 2);
         assert_eq!(refusal(submit(4.0).await).1, "idempotency_conflict");
     }
@@ -173,9 +176,14 @@ impl Clock for CatchesUp {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_has_just_started_gives_a_job_the_models_default_guidance() {
     let mut world = world();
-    world.gateway.parts.clock = Arc::new(CatchesUp(world.log.clone()));
-    let reply = world.gateway.submit_job(&context(), request("k", |_| {})).await.expect("accepted");
-    let state = world.gateway.view().state;
+    world.gateway.reconfigure(|parts| parts.clock = Arc::new(CatchesUp(world.log.clone())));
+    let reply = world
+        .gateway
+        .submissions
+        .submit_job(&context(), request("k", |_| {}))
+        .await
+        .expect("accepted");
+    let state = world.gateway.replica.view().state;
     let submit = &state.job(reply.job_id.parse().expect("an id")).expect("stored").submit;
     assert!(JobSpec::decode(&submit.kind, &submit.parameters).expect("valid").guidance.is_some());
 }

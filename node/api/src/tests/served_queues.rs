@@ -53,7 +53,7 @@ async fn requests_are_listed_and_counted_apart_from_image_jobs() {
     let stats = world.gateway.queue_stats(Request::new(wire::QueueStatsRequest {})).await;
     let stats = stats.expect("the statistics").into_inner();
     assert_eq!((stats.queued, stats.served[0].queued, stats.served[0].slots), (0, 1, 4));
-    assert_ne!(world.gateway.newest_model(), "smol");
+    assert_ne!(world.gateway.models.newest_model(), "smol");
 }
 
 #[tokio::test(start_paused = true)]

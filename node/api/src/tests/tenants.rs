@@ -18,7 +18,7 @@ fn tenants() -> (RequestContext, RequestContext) {
 }
 
 async fn submit(world: &World, context: &RequestContext) -> String {
-    world.gateway.submit_job(context, cat()).await.expect("accepted").job_id
+    world.gateway.submissions.submit_job(context, cat()).await.expect("accepted").job_id
 }
 
 #[tokio::test(start_paused = true)]
@@ -32,11 +32,12 @@ async fn a_generate_key_overrides_the_tenant_and_other_keys_give_a_default() {
     ] {
         let context = keyed(role, of_key);
         let jobs = vec![wire::SubmitRequest { tenant: named.to_owned(), ..cat() }];
-        world.gateway.submit_job(&context, jobs[0].clone()).await.expect("accepted");
+        world.gateway.submissions.submit_job(&context, jobs[0].clone()).await.expect("accepted");
         let batch = wire::SubmitBatchRequest { jobs };
-        world.gateway.submit_batch(&context, batch).await.expect("accepted");
+        world.gateway.submissions.submit_batch(&context, batch).await.expect("accepted");
         let newest = wire::ListJobsRequest { limit: 2, ..Default::default() };
-        let listed = world.gateway.read_jobs(&models::context(), newest).await.expect("listed");
+        let listed =
+            world.gateway.jobs.read_jobs(&models::context(), newest).await.expect("listed");
         let tenants: Vec<_> = listed.into_inner().jobs.into_iter().map(|job| job.tenant).collect();
         assert_eq!(tenants, [expected; 2]);
     }
@@ -48,7 +49,8 @@ async fn lists_are_filtered_before_paging() {
     let mut own = Vec::new();
     for context in [&ada, &bob, &ada, &bob, &bob] {
         let job = submit(&world, context).await;
-        let job = world.gateway.cancel(context, &job, CancelCause::Requested).await.expect("own");
+        let job =
+            world.gateway.jobs.cancel(context, &job, CancelCause::Requested).await.expect("own");
         own.extend((job.tenant == "ada").then_some(job.job_id));
     }
     for phases in [Vec::new(), vec![wire::Phase::Cancelled.into()]] {
@@ -59,10 +61,10 @@ async fn lists_are_filtered_before_paging() {
             served_model: String::new(),
             pool: String::new(),
         };
-        let viewed = world.gateway.read_jobs(&keyed(Role::View, ""), request.clone()).await;
+        let viewed = world.gateway.jobs.read_jobs(&keyed(Role::View, ""), request.clone()).await;
         assert_eq!(viewed.expect("listed").into_inner(), wire::ListJobsReply::default());
         for expected in own.iter().rev() {
-            let page = world.gateway.read_jobs(&ada, request.clone()).await;
+            let page = world.gateway.jobs.read_jobs(&ada, request.clone()).await;
             let page = page.expect("listed").into_inner();
             assert_eq!((&page.jobs[0].job_id, page.total), (expected, 2));
             request.after = page.next;
@@ -75,10 +77,11 @@ async fn lists_are_filtered_before_paging() {
 async fn awaiting_another_tenants_job_reports_it_as_unknown() {
     let (world, (ada, bob)) = (world(), tenants());
     let job = submit(&world, &ada).await;
-    world.gateway.cancel(&ada, &job, CancelCause::Requested).await.expect("own");
+    world.gateway.jobs.cancel(&ada, &job, CancelCause::Requested).await.expect("own");
     for (context, expected) in [(ada, (1, 0)), (bob, (0, 1))] {
         let request = wire::AwaitRequest { job_ids: vec![job.clone()], after_index: 0 };
-        let replies = world.gateway.await_jobs(&context, stream::iter([Ok(request)]).boxed()).await;
+        let replies =
+            world.gateway.jobs.await_jobs(&context, stream::iter([Ok(request)]).boxed()).await;
         let reply = replies.expect("open").next().await.expect("a reply").expect("no error");
         assert_eq!((reply.jobs.len(), reply.unknown.len()), expected);
     }
@@ -91,7 +94,7 @@ async fn queue_statistics_name_only_a_confined_callers_tenant() {
     submit(&world, &ada).await;
     submit(&world, &bob).await;
     for (context, expected) in [(bob, vec!["bob"]), (keyed(Role::View, ""), vec!["ada", "bob"])] {
-        let stats = world.gateway.read_queue(&context).await.expect("read");
+        let stats = world.gateway.jobs.read_queue(&context).await.expect("read");
         assert_eq!(stats.tenants.iter().map(|it| &it.tenant).collect::<Vec<_>>(), expected);
     }
 }
@@ -101,11 +104,11 @@ async fn a_streamed_upload_can_be_downloaded_by_its_tenant_only() {
     let (world, (ada, bob)) = (world(), tenants());
     let data = atelier_imaging::to_png(&image::RgbImage::new(64, 64));
     let chunks = stream::iter([Ok(wire::ArtifactChunk { data })]);
-    let digest = world.gateway.put_artifact(&ada, chunks).await.expect("stored").digest;
+    let digest = world.gateway.inputs.put_artifact(&ada, chunks).await.expect("stored").digest;
     let (operator, viewer) = (keyed(Role::Operate, ""), keyed(Role::View, "ada"));
     let hidden = Some(Code::NotFound);
     for (context, expected) in [(ada, None), (operator, None), (bob, hidden), (viewer, hidden)] {
-        let downloaded = world.gateway.get_artifact(&context, &digest).await;
+        let downloaded = world.gateway.results.get_artifact(&context, &digest).await;
         assert_eq!(downloaded.err().map(|status| status.code()), expected);
     }
 }
@@ -122,20 +125,23 @@ async fn a_confined_caller_counts_only_its_own_jobs() {
     }
     let (gateway, operator) = (&world.gateway, keyed(Role::Operate, ""));
     for (context, expected) in [(&bob, (2, 0, 0, 1)), (&operator, (5, 1, 1, 3))] {
-        let status = gateway.read_status(context).await.expect("read");
+        let status = gateway.members.read_status(context).await.expect("read");
         let members = gateway
+            .members
             .list_members(context, crate::members::Roster::All)
             .await
             .expect("listed")
             .members;
         assert_eq!(members[0].leases, status.members[0].leases);
-        let position = gateway.read_job(context, &jobs[2]).await.expect("visible").position;
+        let position = gateway.jobs.read_job(context, &jobs[2]).await.expect("visible").position;
         assert_eq!((status.queued, status.leased, members[0].leases, position), expected);
     }
-    let page = gateway.read_jobs(&bob, wire::ListJobsRequest::default()).await.expect("listed");
+    let page =
+        gateway.jobs.read_jobs(&bob, wire::ListJobsRequest::default()).await.expect("listed");
     assert_eq!(Vec::from_iter(page.into_inner().jobs.iter().map(|job| job.position)), [2, 1]);
     let request = wire::WatchRequest { job_id: jobs[4].clone(), ..Default::default() };
-    let mut events = gateway.watch_job(&bob, &request, WatchUntil::Leaving).await.expect("own");
+    let mut events =
+        gateway.jobs.watch_job(&bob, &request, WatchUntil::Leaving).await.expect("own");
     let event = events.next().await.expect("an event").expect("no error");
     assert_eq!(event.job.expect("a job").position, 2);
 }

@@ -11,7 +11,7 @@ type Answers = BoxStream<'static, Result<wire::AwaitReply, Status>>;
 
 fn wait(world: &World) -> (mpsc::Sender<Result<wire::AwaitRequest, Status>>, Answers) {
     let (names, requests) = mpsc::channel(8);
-    let waits = world.gateway.waits(&models::context(), ReceiverStream::new(requests).boxed());
+    let waits = world.gateway.jobs.waits(&models::context(), ReceiverStream::new(requests).boxed());
     (names, waits.answers().boxed())
 }
 

@@ -50,7 +50,8 @@ impl Clock for WallClock {
 /// Runs the loop as a new leader, and returns the seconds of the attempts to URLs with an ending.
 async fn deliver_for(world: &World, seconds: u64) -> impl Fn(&str) -> Vec<u64> + use<> {
     let receiver = Receiver(Instant::now(), Mutex::default());
-    let ended = timeout(Duration::from_secs(seconds), world.gateway.deliver_webhooks(&receiver));
+    let ended =
+        timeout(Duration::from_secs(seconds), world.gateway.webhooks.deliver_webhooks(&receiver));
     ended.await.expect_err("the loop continues");
     let attempts = receiver.1.into_inner().expect("a lock");
     move |end| attempts.iter().filter(|it| it.0.ends_with(end)).map(|it| it.1).collect()
@@ -61,12 +62,14 @@ async fn allow(world: &World, urls: &[&str]) -> Result<wire::SettingsReply, Stat
         ("webhooks.allow".to_owned(), urls.iter().map(ToString::to_string).collect());
     let lists = vec![wire::ListSetting { key, items, ..Default::default() }];
     let request = wire::SetSettingsRequest { lists, ..Default::default() };
-    world.gateway.change_settings(&context(), request).await
+    world.gateway.settings.change_settings(&context(), request).await
 }
 
 async fn allowing(urls: &[&str]) -> World {
     let mut world = world();
-    world.gateway.parts.clock = Arc::new(WallClock(TokioClock(Instant::now())));
+    world
+        .gateway
+        .reconfigure(|parts| parts.clock = Arc::new(WallClock(TokioClock(Instant::now()))));
     world.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level: features::WEBHOOKS })]);
     let key = keyed(Role::Generate, "ada").principal.identity.key().map(|key| (**key).clone());
     let (change, author) = (AuthChange::Create(key.expect("a key")), Author::default());
@@ -81,13 +84,14 @@ fn hooked(url: &str) -> wire::SubmitRequest {
 
 async fn finish(world: &World, tenant: &str, url: &str) -> String {
     let caller = keyed(Role::Generate, tenant);
-    let job = world.gateway.submit_job(&caller, hooked(url)).await.expect("accepted").job_id;
-    world.gateway.cancel(&caller, &job, CancelCause::Requested).await.expect("cancelled");
+    let job =
+        world.gateway.submissions.submit_job(&caller, hooked(url)).await.expect("accepted").job_id;
+    world.gateway.jobs.cancel(&caller, &job, CancelCause::Requested).await.expect("cancelled");
     job
 }
 
 async fn shown(world: &World, job: &str) -> [String; 2] {
-    let job = world.gateway.read_job(&context(), job).await.expect("found");
+    let job = world.gateway.jobs.read_job(&context(), job).await.expect("found");
     [job.webhook_state, job.webhook_error]
 }
 
@@ -97,7 +101,7 @@ async fn only_urls_under_an_allowed_one_are_accepted() {
     let accepted =
         "https://app.test/hooks https://APP.test:443/hooks/é?to=a%2Fb http://other.test?a";
     for url in accepted.split(' ') {
-        world.gateway.submit_job(&context(), hooked(url)).await.expect(url);
+        world.gateway.submissions.submit_job(&context(), hooked(url)).await.expect(url);
     }
     let refused = "http://app.test/hooks https://app.test:444/hooks https://app.test/hooksmith
         http://other.test.evil.test/ http://other.test:81/ http://other.test@evil.test/
@@ -106,7 +110,8 @@ async fn only_urls_under_an_allowed_one_are_accepted() {
         http://other.test/#a other.test/a file:///a";
     let long = format!("http://other.test/{}", "é".repeat(100));
     for url in refused.split_whitespace().chain([&*long, "http://other.test/a\r\nb"]) {
-        let status = world.gateway.submit_job(&context(), hooked(url)).await.expect_err(url);
+        let status =
+            world.gateway.submissions.submit_job(&context(), hooked(url)).await.expect_err(url);
         assert_eq!(status.code(), Code::InvalidArgument, "{url}");
         assert!(status.message().starts_with("webhook: "), "{status}");
     }
@@ -119,27 +124,34 @@ async fn only_urls_under_an_allowed_one_are_accepted() {
 async fn nothing_about_webhooks_reaches_the_log_during_an_upgrade() {
     let world = world();
     let before = world.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level: 24 })]).log_index;
-    let job = world.gateway.submit_job(&context(), hooked("http://a/ok")).await.map(drop);
+    let job =
+        world.gateway.submissions.submit_job(&context(), hooked("http://a/ok")).await.map(drop);
     for refused in [job, allow(&world, &["http://a"]).await.map(drop)] {
         assert!(refused.expect_err("too early").message().contains("level 25"));
     }
-    assert_eq!(world.gateway.view().applied, before);
+    assert_eq!(world.gateway.replica.view().applied, before);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_batch_and_a_retry_have_their_webhooks() {
     let world = allowing(&["http://a"]).await;
     let batch = wire::SubmitBatchRequest { jobs: vec![hooked("http://a/ok"), hooked("http://b/")] };
-    world.gateway.submit_batch(&context(), batch).await.expect("outcomes");
-    let jobs = Vec::from_iter(world.gateway.view().state.jobs().map(|(id, _)| *id));
+    world.gateway.submissions.submit_batch(&context(), batch).await.expect("outcomes");
+    let jobs = Vec::from_iter(world.gateway.replica.view().state.jobs().map(|(id, _)| *id));
     let [job] = jobs[..] else { panic!("{jobs:?}") };
     world.register(1);
     let (token, error) = (world.assign(job, 1), "it failed".to_owned());
     world.log.apply(&[Command::Fail(Fail { job, token, error, permanent: true, finished_ms: 1 })]);
-    let again = world.gateway.retry(&context(), &job.to_string()).await.expect("accepted").job_id;
+    let again = world
+        .gateway
+        .submissions
+        .retry(&context(), &job.to_string())
+        .await
+        .expect("accepted")
+        .job_id;
     assert_eq!(deliver_for(&world, 60).await("ok"), [0]);
     assert_eq!(shown(&world, &again).await, ["waiting", ""]);
-    let state = world.gateway.view().state;
+    let state = world.gateway.replica.view().state;
     let key_for = |caller: RequestContext| {
         let failed = state.job(job).expect("retained");
         crate::webhooks::inherited(&state, failed, &caller.principal.identity)
@@ -158,7 +170,7 @@ async fn retries_back_off_for_a_day_and_a_repeated_failure_is_logged_once() {
     let down = finish(&world, "ada", "http://a/503").await;
     let gone = finish(&world, "ada", "http://a/410").await;
     finish(&world, "ada", "http://a/busy").await;
-    let before = world.gateway.view().applied.0;
+    let before = world.gateway.replica.view().applied.0;
     let attempts = deliver_for(&world, 30 * 3_600).await;
     for (pair, failures) in attempts("503").windows(2).zip(0..) {
         let wait = (5_u64 << failures).min(3_600);
@@ -169,7 +181,7 @@ async fn retries_back_off_for_a_day_and_a_repeated_failure_is_logged_once() {
     assert_eq!(attempts("410"), [0]);
     assert_eq!(shown(&world, &down).await, ["failed", "http_503"]);
     assert_eq!(shown(&world, &gone).await, ["failed", "http_410"]);
-    assert!(world.gateway.view().applied.0 - before <= 5);
+    assert!(world.gateway.replica.view().applied.0 - before <= 5);
 }
 
 #[tokio::test(start_paused = true)]
@@ -199,7 +211,7 @@ async fn a_removed_destination_is_a_finding_and_is_called_once_it_is_allowed_aga
     assert!(deliver_for(&world, 600).await("").is_empty());
     assert_eq!(shown(&world, &job).await, ["pending", "not_allowed"]);
     let now_ms = world.gateway.clock().wall_ms();
-    let finding = diagnostics::webhooks::check(&world.gateway.view().state, now_ms);
+    let finding = diagnostics::webhooks::check(&world.gateway.replica.view().state, now_ms);
     let finding = format!("{finding:?}");
     assert!(finding.contains("http://a failed: not_allowed") && finding.contains("repair"));
     allow(&world, &["http://a"]).await.expect("changed");
@@ -214,18 +226,18 @@ async fn only_its_tenant_or_an_admin_reads_a_secret_or_redelivers() {
     assert_eq!(deliver_for(&world, 1).await(""), [0]);
     let [ada, bob] = ["ada", "bob"].map(|tenant| keyed(Role::Generate, tenant));
     assert_eq!(
-        world.gateway.redeliver(&bob, &job).await.expect_err("hidden").code(),
+        world.gateway.webhooks.redeliver(&bob, &job).await.expect_err("hidden").code(),
         Code::NotFound
     );
     assert!(deliver_for(&world, 1).await("").is_empty());
-    world.gateway.redeliver(&ada, &job).await.expect("requested");
+    world.gateway.webhooks.redeliver(&ada, &job).await.expect("requested");
     assert_eq!(deliver_for(&world, 1).await(""), [0]);
 
-    let own = world.gateway.webhook_secret(&ada, "").await.expect("its own");
-    assert_eq!(world.gateway.webhook_secret(&context(), "ada").await.ok(), Some(own));
+    let own = world.gateway.webhooks.webhook_secret(&ada, "").await.expect("its own");
+    assert_eq!(world.gateway.webhooks.webhook_secret(&context(), "ada").await.ok(), Some(own));
     let identity = Identity::Anonymous(Some(Role::Generate));
     let anonymous = RequestContext::new(Principal { identity, ..Principal::default() });
     for (caller, tenant) in [(bob, "ada"), (keyed(Role::Operate, ""), "ada"), (anonymous, "")] {
-        world.gateway.webhook_secret(&caller, tenant).await.expect_err("denied");
+        world.gateway.webhooks.webhook_secret(&caller, tenant).await.expect_err("denied");
     }
 }

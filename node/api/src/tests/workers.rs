@@ -25,7 +25,7 @@ fn at_level(level: u32) -> World {
 async fn create(world: &World, name: &str, role: &str) -> Result<wire::Key, Status> {
     let (name, role) = (name.to_owned(), role.to_owned());
     let request = wire::CreateKeyRequest { name, role, ..Default::default() };
-    Ok(world.gateway.generate_key(&context(), request).await?.0)
+    Ok(world.gateway.access.generate_key(&context(), request).await?.0)
 }
 
 fn register(node: NodeId, address: &str, witness: bool) -> Command {
@@ -48,7 +48,7 @@ async fn with_worker() -> (World, NodeId) {
 }
 
 async fn members(world: &World, context: &RequestContext) -> Vec<wire::Member> {
-    world.gateway.list_members(context, Roster::All).await.expect("listed").members
+    world.gateway.members.list_members(context, Roster::All).await.expect("listed").members
 }
 
 #[tokio::test(start_paused = true)]
@@ -68,8 +68,11 @@ async fn both_kinds_of_key_share_their_names_and_older_clients_see_only_api_keys
     assert_eq!(roles(Request::new(wire::ListKeysRequest {})).await, ["generate"]);
 
     let revoke = wire::RevokeKeyRequest { name: "rented".to_owned(), ..Default::default() };
-    assert_eq!(world.gateway.remove_key(&context(), revoke).await.expect("revoked").role, "worker");
-    assert!(world.gateway.view().state.node(worker).is_none());
+    assert_eq!(
+        world.gateway.access.remove_key(&context(), revoke).await.expect("revoked").role,
+        "worker"
+    );
+    assert!(world.gateway.replica.view().state.node(worker).is_none());
 }
 
 #[tokio::test(start_paused = true)]
@@ -77,7 +80,7 @@ async fn a_worker_key_needs_its_feature_level() {
     let world = at_level(features::WORKER_CLIENTS - 1);
     let (gateway, context) = (&world.gateway, context());
     let expected = (Code::FailedPrecondition, "worker_keys_need_level".to_owned());
-    assert_eq!(refusal(gateway.read_worker_access(&context).await), expected);
+    assert_eq!(refusal(gateway.access.read_worker_access(&context).await), expected);
     assert_eq!(refusal(create(&world, "rented", "worker").await), expected);
 }
 
@@ -96,7 +99,7 @@ async fn a_token_names_the_active_regions_voters_first_and_no_witness() {
         });
     }
     world.log.apply(&[Command::regions(RegionsChange::SetPrimary("north".to_owned()), 0)]);
-    let access = world.gateway.read_worker_access(&context()).await.expect("read");
+    let access = world.gateway.access.read_worker_access(&context()).await.expect("read");
     assert_eq!(access.addresses, ["peer-102:1", "peer-101:1", "127.0.0.1:7861"]);
     assert!(!access.tls && access.ca_sha256.is_empty());
 }
@@ -121,7 +124,7 @@ async fn a_worker_is_listed_as_a_learner_with_its_report() {
     let wire::WorkerReport { key, attached_to, engine, detail, .. } = worker.worker.expect("set");
     assert_eq!((&*key, attached_to, &*engine, &*detail), ("rented", 1, "unfit", "no CUDA"));
     assert_eq!(members(&world, &keyed(Role::Generate, "shop")).await[1].worker, None);
-    let regions = world.gateway.read_regions(&context()).await.expect("read");
+    let regions = world.gateway.regions.read_regions(&context()).await.expect("read");
     assert_eq!((&regions.regions[0].nodes, regions.regions[0].ready_slots), (&vec![node.0], 1));
 
     let mut request = Request::new(wire::ListMembersRequest {});
@@ -159,18 +162,18 @@ async fn a_worker_is_drained_and_removed_but_gets_no_part_in_raft() {
     let demote = wire::DemoteMemberRequest { node, ..Default::default() };
     let replace = |node, comes| wire::ReplaceMemberRequest { node, comes, ..Default::default() };
     for refused in [
-        refusal(gateway.promote_member(context, promote).await),
-        refusal(gateway.demote_member(context, demote).await),
-        refusal(gateway.replace_member(context, replace(1, node)).await),
-        refusal(gateway.replace_member(context, replace(node, 1)).await),
-        refusal(gateway.transfer_leadership(context, node, None).await),
+        refusal(gateway.members.promote_member(context, promote).await),
+        refusal(gateway.members.demote_member(context, demote).await),
+        refusal(gateway.members.replace_member(context, replace(1, node)).await),
+        refusal(gateway.members.replace_member(context, replace(node, 1)).await),
+        refusal(gateway.members.transfer_leadership(context, node, None).await),
     ] {
         assert_eq!(refused, (Code::FailedPrecondition, "member_is_worker".to_owned()));
     }
     let drain = wire::SetMemberRequest { node, draining: Some(true), ..Default::default() };
-    assert!(gateway.change_member(context, drain).await.expect("drained").draining);
+    assert!(gateway.members.change_member(context, drain).await.expect("drained").draining);
     let remove = wire::RemoveMemberRequest { node, ..Default::default() };
-    gateway.remove_member(context, remove).await.expect("removed");
+    gateway.members.remove_member(context, remove).await.expect("removed");
     assert_eq!(members(&world, context).await.len(), 1);
 }
 
@@ -184,13 +187,14 @@ async fn with_mixed_versions_a_workers_defaults_come_from_the_state() {
     let changes = vec![SettingChange { key, value: Some(SettingValue::Flag(true)) }];
     let mixed = SetSettings { expected_version: 0, changes, author: Author::default() };
     world.log.apply(&[Command::SetSettings(mixed), Command::ChangeFleet(defaults)]);
-    assert_eq!(world.gateway.model_defaults().await.width, 64);
+    assert_eq!(world.gateway.models.model_defaults().await.width, 64);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_signal_is_stale_unless_this_node_is_current() {
-    let is_stale =
-        async |world: &World| world.gateway.read_scaling(&context()).await.expect("read").stale;
+    let is_stale = async |world: &World| {
+        world.gateway.usage.read_scaling(&context()).await.expect("read").stale
+    };
     let world = at_level(features::WORKER_CLIENTS);
     assert!(is_stale(&world).await, "no leader has answered");
     let (liveness, now) = (&world.gateway.parts.leader.liveness, world.gateway.clock().now());

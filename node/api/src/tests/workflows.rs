@@ -28,22 +28,22 @@ async fn with_pool() -> (World, RequestContext, RequestContext) {
 async fn with_key(world: &World, name: &str) -> RequestContext {
     let role = "generate".to_owned();
     let request = wire::CreateKeyRequest { name: name.to_owned(), role, ..Default::default() };
-    world.gateway.generate_key(&context(), request).await.expect("created");
-    let key = world.gateway.view().state.auth().key_named(name).cloned().expect("a key");
+    world.gateway.access.generate_key(&context(), request).await.expect("created");
+    let key = world.gateway.replica.view().state.auth().key_named(name).cloned().expect("a key");
     RequestContext::new(Principal { identity: Identity::Key(key), ..Principal::default() })
 }
 
 async fn add_pool(world: &World, name: &str) {
     let (name, protocol) = (name.to_owned(), "comfyui".to_owned());
     let request = wire::AddPoolRequest { name, protocol, author: None };
-    world.gateway.create_pool(&context(), request).await.expect("created");
+    world.gateway.pools.create_pool(&context(), request).await.expect("created");
 }
 
 async fn admit(world: &World, pool: &str, tenants: &[&str]) {
     let items = tenants.iter().map(|it| (*it).to_owned()).collect();
     let list = wire::ListSetting { key: format!("pools.tenants.{pool}"), items, ..<_>::default() };
     let request = wire::SetSettingsRequest { lists: vec![list], ..Default::default() };
-    world.gateway.change_settings(&context(), request).await.expect("set");
+    world.gateway.settings.change_settings(&context(), request).await.expect("set");
 }
 
 fn register(world: &World, node: u64) {
@@ -75,7 +75,7 @@ async fn submit(
     job: wire::SubmitRequest,
     text: &str,
 ) -> Result<wire::SubmitReply, Status> {
-    world.gateway.submit_workflow_json(caller, job, "", graph("Text", text)).await
+    world.gateway.pools.submit_workflow_json(caller, job, "", graph("Text", text)).await
 }
 
 async fn store(world: &World, content: &'static str) -> ArtifactRef {
@@ -99,20 +99,27 @@ fn coded(code: Code, message: &str) -> (Code, String) {
 async fn nothing_about_pools_is_written_below_their_level() {
     let world = world();
     world.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level: features::POOLS - 1 })]);
-    let (gateway, context, before) = (&world.gateway, context(), world.gateway.view().applied);
+    let (gateway, context, before) =
+        (&world.gateway, context(), world.gateway.replica.view().applied);
     let (name, protocol) = (STUDIO.to_owned(), "comfyui".to_owned());
     let pool = wire::AddPoolRequest { name: name.clone(), protocol, author: None };
     let key = wire::CreateKeyRequest { name, pool: STUDIO.to_owned(), ..Default::default() };
     let too_low = coded(Code::FailedPrecondition, "pools_need_level");
-    assert_eq!(refusal(gateway.create_pool(&context, pool).await), too_low);
-    assert_eq!(refusal(gateway.put_input(&context, "", "", "a".into()).await), too_low);
+    assert_eq!(refusal(gateway.pools.create_pool(&context, pool).await), too_low);
+    assert_eq!(refusal(gateway.inputs.put_input(&context, "", "", "a".into()).await), too_low);
     assert_eq!(refusal(submit(&world, &context, with_id(1), "a cat").await), too_low);
-    assert_eq!(refusal(gateway.generate_worker_token(&context, key).await.map(drop)), too_low);
+    assert_eq!(
+        refusal(gateway.access.generate_worker_token(&context, key).await.map(drop)),
+        too_low
+    );
     let list = wire::ListSetting { key: "comfy.pool".to_owned(), ..Default::default() };
     let set = wire::SetSettingsRequest { lists: vec![list], ..Default::default() };
-    assert_eq!(refusal(gateway.change_settings(&context, set).await).1, "setting_needs_level");
-    assert!(gateway.read_settings(&context).await.expect("read").lists.is_empty());
-    assert_eq!(gateway.view().applied, before);
+    assert_eq!(
+        refusal(gateway.settings.change_settings(&context, set).await).1,
+        "setting_needs_level"
+    );
+    assert!(gateway.settings.read_settings(&context).await.expect("read").lists.is_empty());
+    assert_eq!(gateway.replica.view().applied, before);
 }
 
 #[tokio::test(start_paused = true)]
@@ -123,7 +130,7 @@ async fn a_retry_gets_its_job_whatever_has_changed_and_writes_nothing() {
     let by_key = submit(&world, &ada, keyed(), "a dog").await.expect("accepted");
     add_pool(&world, "other").await;
     admit(&world, STUDIO, &["bob"]).await;
-    let before = world.gateway.view().applied;
+    let before = world.gateway.replica.view().applied;
 
     for (first, job, text) in [(&by_id, with_id(1), "a cat"), (&by_key, keyed(), "a dog")] {
         let again = submit(&world, &ada, job.clone(), text).await.expect("a retry");
@@ -133,10 +140,10 @@ async fn a_retry_gets_its_job_whatever_has_changed_and_writes_nothing() {
     assert_eq!(refusal(submit(&world, &bob, with_id(1), "a cat").await).0, Code::AlreadyExists);
     let ambiguous = refusal(submit(&world, &ada, with_id(2), "a cat").await);
     assert_eq!(ambiguous, coded(Code::FailedPrecondition, "comfy_pool_ambiguous"));
-    assert_eq!(world.gateway.view().applied, before);
+    assert_eq!(world.gateway.replica.view().applied, before);
 
     let cause = atelier_state::CancelCause::Requested;
-    world.gateway.cancel(&ada, &by_key.job_id, cause).await.expect("cancelled");
+    world.gateway.jobs.cancel(&ada, &by_key.job_id, cause).await.expect("cancelled");
     purge(&world, [id(&by_key).0]);
     let again = submit(&world, &ada, keyed(), "a dog").await.expect("its key is remembered");
     assert_eq!((again.job_id, again.duplicate), (by_key.job_id, true));
@@ -146,12 +153,12 @@ async fn a_retry_gets_its_job_whatever_has_changed_and_writes_nothing() {
 async fn an_input_serves_only_the_tenant_that_has_uploaded_it() {
     let (world, ada, bob) = with_pool().await;
     let upload = async |caller| {
-        let input = world.gateway.put_input(caller, "", "Voice.WAV", "a sound".into()).await;
+        let input = world.gateway.inputs.put_input(caller, "", "Voice.WAV", "a sound".into()).await;
         input.expect("stored").name
     };
     let adas = upload(&ada).await;
     assert!(adas.ends_with(".wav"), "{adas}");
-    let read = async |caller| world.gateway.read_artifact(caller, &adas[..64]).await;
+    let read = async |caller| world.gateway.results.read_artifact(caller, &adas[..64]).await;
     let missing = coded(Code::NotFound, "workflow_input_not_found");
     assert_eq!(refusal(submit(&world, &bob, with_id(1), &adas).await), missing);
     let expired = format!("{}{}", "0".repeat(64), &adas[64..]);
@@ -177,25 +184,35 @@ async fn an_input_is_young_again_when_its_job_is_accepted() {
     let parts = ArtifactParts { shelf, lines, status, view, clock: clock.clone() };
     let settings = ArtifactSettings::new("test");
     let lifetime = settings.unnamed_kept;
-    world.gateway.parts.artifacts = Arc::new(Artifacts::new(parts, settings));
-    world.gateway.parts.clock = clock;
-    let used = world.gateway.put_input(&ada, "", "", "used".into()).await.expect("stored").name;
-    world.gateway.put_input(&ada, "", "", "unused".into()).await.expect("stored");
+    world.gateway.reconfigure(|it| it.artifacts = Arc::new(Artifacts::new(parts, settings)));
+    world.gateway.reconfigure(|parts| parts.clock = clock);
+    let used =
+        world.gateway.inputs.put_input(&ada, "", "", "used".into()).await.expect("stored").name;
+    world.gateway.inputs.put_input(&ada, "", "", "unused".into()).await.expect("stored");
     tokio::time::advance(lifetime).await;
 
     let job = submit(&world, &ada, with_id(1), &used).await.expect("accepted").job_id;
     // Now only its age protects the input, as it does before the job is committed.
-    world.gateway.cancel(&ada, &job, atelier_state::CancelCause::Requested).await.expect("own");
+    world
+        .gateway
+        .jobs
+        .cancel(&ada, &job, atelier_state::CancelCause::Requested)
+        .await
+        .expect("own");
     purge(&world, [1]);
     assert_eq!(world.gateway.artifact_store().collect().await.expect("collected"), 1);
-    assert!(world.gateway.read_artifact(&context(), &used[..64]).await.is_ok());
+    assert!(world.gateway.results.read_artifact(&context(), &used[..64]).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_unknown_class_is_refused_only_if_every_worker_has_reported() {
     let (world, ada, _) = with_pool().await;
     let with_class = async |class| {
-        world.gateway.submit_workflow_json(&ada, <_>::default(), STUDIO, graph(class, "")).await
+        world
+            .gateway
+            .pools
+            .submit_workflow_json(&ada, <_>::default(), STUDIO, graph(class, ""))
+            .await
     };
     let unsupported = refusal(with_class("SaveImageWebsocket").await);
     assert_eq!(unsupported, coded(Code::InvalidArgument, "workflow_class_unsupported"));
@@ -222,14 +239,16 @@ async fn what_a_workflow_does_not_use_is_reported_and_credentials_are_not_stored
     let (model_version, job_id) = ("v2".to_owned(), JobId(1).to_string());
     let job = wire::SubmitRequest { job_id, model_version, random_seed: true, ..cat() };
     let json = body.to_string().into();
-    let accepted = world.gateway.submit_workflow_json(&ada, job, "", json).await.expect("accepted");
-    let job = world.gateway.read_job(&ada, &accepted.job_id).await.expect("read");
+    let accepted =
+        world.gateway.pools.submit_workflow_json(&ada, job, "", json).await.expect("accepted");
+    let job = world.gateway.jobs.read_job(&ada, &accepted.job_id).await.expect("read");
     let fields = Vec::from_iter(job.warnings.iter().map(|it| it.field.as_str()));
     let expected = "api_key_comfy_org text_to_image model_version random_seed front prompt_id";
     assert_eq!(fields.join(" "), expected);
     assert_eq!((job.parameters, &*job.served_model, &*job.pool), (None, "", STUDIO));
     let workflow = job.workflow.expect("a workflow");
-    let stored = world.gateway.read_workflow_request(&ada, &workflow).await.expect("stored");
+    let stored =
+        world.gateway.results.read_workflow_request(&ada, &workflow).await.expect("stored");
     assert!(!String::from_utf8_lossy(&stored).contains("secret"));
 }
 
@@ -244,12 +263,18 @@ async fn a_failed_workflow_is_retried_while_its_pool_admits_the_tenant() {
             Fail { job, token: world.assign(job, 1), error, permanent: true, finished_ms: 1 };
         world.log.apply(&[Command::Fail(fail)]);
     }
-    let retry = world.gateway.retry(&ada, &JobId(1).to_string()).await.expect("retried");
-    let job = world.gateway.read_job(&ada, &retry.job_id).await.expect("read");
+    let retry =
+        world.gateway.submissions.retry(&ada, &JobId(1).to_string()).await.expect("retried");
+    let job = world.gateway.jobs.read_job(&ada, &retry.job_id).await.expect("read");
     assert_eq!((&*job.pool, &*job.workflow.expect("a workflow").summary), (STUDIO, "a cat"));
 
     admit(&world, STUDIO, &["bob"]).await;
-    let refused = world.gateway.retry(&ada, &JobId(2).to_string()).await.expect_err("not admitted");
+    let refused = world
+        .gateway
+        .submissions
+        .retry(&ada, &JobId(2).to_string())
+        .await
+        .expect_err("not admitted");
     assert_eq!(refused.code(), Code::PermissionDenied);
     assert!(refused.message().contains(r#""ada" may not use the pool "studio""#), "{refused}");
 }
@@ -259,8 +284,8 @@ async fn a_manifest_must_be_valid_and_name_every_file() {
     let (world, ada, _) = with_pool().await;
     register(&world, 1);
     let manifest_of = async |job| {
-        let state = world.gateway.view().state;
-        world.gateway.manifest_of(state.job(JobId(job)).expect("a job")).await
+        let state = world.gateway.replica.view().state;
+        world.gateway.results.manifest_of(state.job(JobId(job)).expect("a job")).await
     };
     for (job, manifest) in [(1, MANIFEST), (2, r#"{"files":[],"outputs":{}}"#), (3, r#"{"a":1}"#)] {
         submit(&world, &ada, with_id(job), "a cat").await.expect("accepted");
@@ -288,22 +313,30 @@ async fn a_kept_workflow_is_listed_and_read_after_its_purge() {
     add_storage(&mut world, &blobs);
 
     let found = async |caller, text| {
-        let page = world.gateway.search_kept_jobs(caller, None, None, true, Some(text)).await;
+        let page =
+            world.gateway.archive.search_kept_jobs(caller, None, None, true, Some(text)).await;
         page.expect("listed").jobs.len()
     };
     assert_eq!(
         [found(&ada, "a c").await, found(&ada, "dog").await, found(&bob, "a c").await],
         [1, 0, 0]
     );
-    let read = world.gateway.read_job(&ada, &job.to_string()).await.expect("archived");
+    let read = world.gateway.jobs.read_job(&ada, &job.to_string()).await.expect("archived");
     let workflow = read.workflow.expect("a workflow");
     assert_eq!(read.artifacts.len(), 1);
     for (digest, content) in [(&read.artifacts[0].digest, "a file"), (&workflow.manifest, MANIFEST)]
     {
-        assert_eq!(world.gateway.read_artifact(&ada, digest).await.expect("archived"), content);
-        assert_eq!(refusal(world.gateway.read_artifact(&bob, digest).await).0, Code::NotFound);
+        assert_eq!(
+            world.gateway.results.read_artifact(&ada, digest).await.expect("archived"),
+            content
+        );
+        assert_eq!(
+            refusal(world.gateway.results.read_artifact(&bob, digest).await).0,
+            Code::NotFound
+        );
     }
-    let request = world.gateway.read_workflow_request(&ada, &workflow).await.expect("archived");
+    let request =
+        world.gateway.results.read_workflow_request(&ada, &workflow).await.expect("archived");
     assert!(String::from_utf8_lossy(&request).contains("A cat"));
 }
 
@@ -319,7 +352,8 @@ async fn a_job_of_an_images_pool_has_its_parameters_and_is_found_by_its_prompt()
     let job = Submit { queue: Some("flux".into()), tenant: "ada".into(), ..job };
     world.log.apply(&[Command::pools(add), Command::Submit(job)]);
     let filter = JobFilter::new(None, None, Some("CAT"));
-    let listed = world.gateway.search_jobs(&ada, <_>::default(), filter).await.expect("listed");
+    let listed =
+        world.gateway.jobs.search_jobs(&ada, <_>::default(), filter).await.expect("listed");
     let job = listed.into_inner().jobs.remove(0);
     assert_eq!((&*job.pool, &*job.served_model, &*job.path, job.workflow), ("flux", "", "", None));
     assert_eq!(job.parameters, Some(wire::job::Parameters::TextToImage(image)));

@@ -1,7 +1,8 @@
 //! The leader's loop: it sends each pending webhook, and then records the outcome in the log.
 
+use super::Webhooks;
 use super::schedule::{Attempt, Schedule};
-use crate::{CATCH_UP_MAX, Gateway, convert};
+use crate::{CATCH_UP_MAX, convert};
 use atelier_auth::Identity;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Command;
@@ -63,13 +64,13 @@ pub trait Sender: Sync {
     fn send(&self, event: Event) -> BoxFuture<'_, Result<(), Rejection>>;
 }
 
-impl Gateway {
+impl Webhooks {
     /// Delivers webhooks whenever this node leads, until Raft stops.
     ///
     /// # Cancel safety
     /// Safe. The next leader repeats the attempts that were not recorded.
     pub async fn deliver_webhooks(&self, sender: &dyn Sender) {
-        let mut status = self.parts.log.status();
+        let mut status = self.replica.log.status();
         while let Ok(term) = status.wait_for(|it| it.is_leader).await.map(|it| it.term) {
             let deposed = status.wait_for(|it| !it.is_leader || it.term != term);
             tokio::select! {
@@ -81,10 +82,10 @@ impl Gateway {
     }
 
     async fn deliver_as_leader(&self, sender: &dyn Sender) {
-        let (clock, mut view) = (&self.parts.clock, self.parts.log.view());
+        let (clock, mut view) = (&self.clock, self.replica.log.view());
         let (mut schedule, mut running) = (Schedule::default(), FuturesUnordered::new());
         loop {
-            schedule.update(&self.view().state, clock.now());
+            schedule.update(&self.replica.state(), clock.now());
             while let Some((lane, attempt)) = schedule.start(clock.now()) {
                 running.push(async move { (lane, attempt, self.attempt(sender, attempt).await) });
             }
@@ -103,14 +104,14 @@ impl Gateway {
     /// Makes an attempt, and returns the wait before the next if one is needed.
     async fn attempt(&self, sender: &dyn Sender, attempt: Attempt) -> Option<Duration> {
         // A new or deposed leader may not know of a revoked key or a removed destination.
-        while self.know_the_newest(CATCH_UP_MAX).await.is_err() {
-            self.parts.clock.sleep(CATCH_UP_MAX).await;
+        while self.replica.know_the_newest(CATCH_UP_MAX).await.is_err() {
+            self.clock.sleep(CATCH_UP_MAX).await;
         }
-        let state = self.view().state;
+        let state = self.replica.state();
         let (webhook, job) = (attempt.webhook(&state)?.clone(), state.job(attempt.job)?);
         let (due_ms, target) = (webhook.due_ms(job), &webhook.target);
-        let key = target.key.and_then(|id| self.authenticator().policy().keys.get(&id).cloned());
-        let key = key.filter(|key| !key.is_expired(self.parts.clock.wall_ms()));
+        let key = target.key.and_then(|id| self.authenticator.policy().keys.get(&id).cloned());
+        let key = key.filter(|key| !key.is_expired(self.clock.wall_ms()));
         let event = state.settings().allows_webhook(&target.url).then(|| Event {
             url: target.url.clone(),
             job: convert::job_in(&state, job, 0),
@@ -122,13 +123,13 @@ impl Gateway {
             self.record_delivery(attempt, Delivery::Delivered).await;
         }
         let sent = match event {
-            Some(event) => self.within(RESPONSE_TIMEOUT, sender.send(event)).await,
+            Some(event) => self.clock.timeout(RESPONSE_TIMEOUT, sender.send(event)).await,
             None => Some(Err(Failure::NotAllowed.into())),
         };
         let rejection = sent.unwrap_or(Err(Failure::Timeout.into())).err();
-        let age_ms = self.parts.clock.wall_ms().saturating_sub(due_ms);
+        let age_ms = self.clock.wall_ms().saturating_sub(due_ms);
         let (delivery, outcome) = judge(rejection, attempt.failures, age_ms);
-        self.parts.metrics.webhook_attempted(outcome);
+        self.metrics.webhook_attempted(outcome);
         // A failure that repeats is recorded once, so a dead receiver fills neither log.
         let is_new = delivery != webhook.delivery;
         if let Some(cause) = delivery.failure().filter(|_| is_new) {
@@ -140,15 +141,14 @@ impl Gateway {
     }
 
     async fn record_delivery(&self, attempt: Attempt, delivery: Delivery) -> bool {
-        let set =
-            SetDelivery::new(attempt.job, attempt.round, delivery, self.parts.clock.wall_ms());
-        self.parts.proposer.propose(Command::SetDelivery(set)).await.is_ok()
+        let set = SetDelivery::new(attempt.job, attempt.round, delivery, self.clock.wall_ms());
+        self.proposer.propose(Command::SetDelivery(set)).await.is_ok()
     }
 
     /// Adds up to a quarter at random, so that webhooks which failed together spread out.
     fn backoff(&self, attempt: Attempt, rejection: Option<Rejection>) -> Duration {
         let mut jitter = [0];
-        self.parts.entropy.fill(&mut jitter);
+        self.entropy.fill(&mut jitter);
         let doubled = BACKOFF_FIRST.saturating_mul(2_u32.saturating_pow(attempt.failures));
         let wait = doubled.max(rejection.map_or(doubled, |it| it.retry_after)).min(BACKOFF_MAX);
         wait + wait * u32::from(jitter[0]) / 1_024

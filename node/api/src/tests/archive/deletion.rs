@@ -17,11 +17,14 @@ async fn finished(keeps: &[bool]) -> (World, RequestContext) {
 async fn a_job_that_is_released_after_its_success_is_reported_as_kept_but_can_be_purged() {
     let (world, ada) = finished(&[true]).await;
     let undo = wire::KeepJobRequest { job_id: JobId(1).to_string(), undo: true };
-    assert_eq!(world.gateway.set_keep(&ada, &undo).await.expect("own").archive(), Unspecified);
-    let outcome = world.gateway.delete_jobs(&ada, &[undo.job_id]).await.expect("own");
+    assert_eq!(
+        world.gateway.archive.set_keep(&ada, &undo).await.expect("own").archive(),
+        Unspecified
+    );
+    let outcome = world.gateway.jobs.delete_jobs(&ada, &[undo.job_id]).await.expect("own");
     assert_eq!((outcome.deleted, outcome.kept), (vec![], vec![JobId(1)]));
     purge(&world, [1]);
-    assert_eq!(world.gateway.view().state.jobs_count(), 0);
+    assert_eq!(world.gateway.replica.view().state.jobs_count(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -42,11 +45,11 @@ async fn jobs_that_are_archived_or_replaced_after_the_plan_are_not_deleted() {
         tokio::time::sleep(Duration::from_millis(100)).await;
         world.log.catch_up();
     };
-    let (outcome, ()) = tokio::join!(world.gateway.delete_jobs(&ada, &ids), catch_up);
+    let (outcome, ()) = tokio::join!(world.gateway.jobs.delete_jobs(&ada, &ids), catch_up);
     let outcome = outcome.expect("own");
     assert_eq!(
         [outcome.kept, outcome.missing, outcome.deleted],
         [1, 2, 3].map(|it| vec![JobId(it)])
     );
-    assert_eq!(world.gateway.view().state.jobs_count(), 2);
+    assert_eq!(world.gateway.replica.view().state.jobs_count(), 2);
 }

@@ -86,7 +86,7 @@ fn cluster(blobs: &Counted, id: u64, is_upgraded: bool) -> (World, Arc<Archiver>
 }
 
 async fn keep(world: &World, archiver: &Arc<Archiver>, job: u128, tenant: &str) -> Digest {
-    let png = format!("png {}", world.gateway.view().applied.0);
+    let png = format!("png {}", world.gateway.replica.view().applied.0);
     let digest = complete(world, JobId(job), tenant, true, png.into()).await;
     archive_all(world, archiver).await;
     digest
@@ -96,7 +96,8 @@ async fn keep(world: &World, archiver: &Arc<Archiver>, job: u128, tenant: &str) 
 async fn list_all(world: &World, caller: &RequestContext, only_purged: bool) -> Vec<u128> {
     let (mut ids, mut after) = (Vec::new(), None::<String>);
     loop {
-        let page = world.gateway.read_kept_jobs(caller, Some(3), after.as_deref(), only_purged);
+        let page =
+            world.gateway.archive.read_kept_jobs(caller, Some(3), after.as_deref(), only_purged);
         let page = page.await.expect("listed");
         assert!(page.damaged.is_empty());
         ids.extend(page.jobs.iter().map(|job| job.job_id.parse::<JobId>().expect("an id").0));
@@ -116,23 +117,27 @@ async fn a_page_takes_one_short_listing_and_a_read_for_each_purged_job() {
     assert_eq!(blobs.take(), Counts { listings: 0, names: 0, reads: 5 * 120, writes: 5 * 120 });
     purge(&world, 1..=60);
     let callers = [keyed(Role::Generate, "ada"), keyed(Role::Admin, "")];
-    world.gateway.read_kept_jobs(&callers[0], None, None, false).await.expect("listed");
+    world.gateway.archive.read_kept_jobs(&callers[0], None, None, false).await.expect("listed");
     for (caller, job) in callers.iter().zip([61, 62]) {
         purge(&world, [job]);
         for (after, reads) in [(None, 0), (Some(JobId(50).to_string()), 5)] {
             blobs.take();
-            let page = world.gateway.read_kept_jobs(caller, Some(5), after.as_deref(), false).await;
+            let page = world
+                .gateway
+                .archive
+                .read_kept_jobs(caller, Some(5), after.as_deref(), false)
+                .await;
             assert_eq!(page.expect("listed").jobs.len(), 5);
             assert_eq!(blobs.take(), Counts { listings: 1, names: 12, reads, writes: 0 });
         }
-        world.gateway.read_job(caller, &JobId(1).to_string()).await.expect("archived");
+        world.gateway.jobs.read_job(caller, &JobId(1).to_string()).await.expect("archived");
         assert_eq!(blobs.take(), Counts { listings: 1, names: 1, reads: 1, writes: 0 });
     }
     assert_eq!(archiver.owns_image(image).await, Ok(true));
     world.gateway.parts.artifacts.fetch_archived_of(image, Some("ada")).await.expect("archived");
     assert_eq!(blobs.take(), Counts { listings: 2, names: 2, reads: 2, writes: 0 });
 
-    let page = world.gateway.read_kept_jobs(&callers[1], Some(5), None, true).await;
+    let page = world.gateway.archive.read_kept_jobs(&callers[1], Some(5), None, true).await;
     assert_eq!((page.expect("listed").jobs.len(), blobs.take().reads), (5, 5));
     assert_eq!(list_all(&world, &callers[1], false).await, Vec::from_iter((1..=120).rev()));
     assert_eq!(
@@ -151,7 +156,7 @@ async fn every_result_with_one_id_is_listed_and_the_id_leads_to_the_first() {
     }
     let ada = keyed(Role::Generate, "ada");
     assert_eq!(list_all(&world, &ada, false).await, [&[6][..], &[5; 12], &[4]].concat());
-    let first = world.gateway.read_job(&ada, &JobId(5).to_string()).await.expect("archived");
+    let first = world.gateway.jobs.read_job(&ada, &JobId(5).to_string()).await.expect("archived");
     assert_eq!(first.artifacts[0].digest, images[0]);
     assert_eq!(*archiver.job_ids(Some("ada")).await.expect("listed"), [4, 5, 6].map(JobId));
 }
@@ -193,8 +198,8 @@ async fn results_in_the_old_layout_are_served_only_to_their_cluster_and_tenant()
             (8, Role::Admin, "", false),
         ] {
             let ((world, _), caller) = (cluster(&blobs, id, id == 7), keyed(role, tenant));
-            let job = world.gateway.read_job(&caller, &JobId(2).to_string()).await;
-            let png = world.gateway.read_artifact(&caller, &image).await;
+            let job = world.gateway.jobs.read_job(&caller, &JobId(2).to_string()).await;
+            let png = world.gateway.results.read_artifact(&caller, &image).await;
             let is_listed = list_all(&world, &caller, false).await == [2];
             assert_eq!([job.is_ok(), png.is_ok(), is_listed], [finds; 3], "{id} {tenant}");
         }
@@ -214,7 +219,8 @@ async fn both_layouts_form_one_list_and_the_old_index_is_listed_once() {
     assert_eq!(list_all(&world, &ada, false).await, [8, 7, 6, 6, 5, 4, 3, 2, 1]);
     purge(&world, [3, 6]);
     blobs.take();
-    let page = world.gateway.read_kept_jobs(&ada, None, Some(&JobId(1).to_string()), false).await;
+    let page =
+        world.gateway.archive.read_kept_jobs(&ada, None, Some(&JobId(1).to_string()), false).await;
     assert_eq!((page.expect("listed").jobs.len(), blobs.take().listings), (0, 1));
     assert_eq!(list_all(&world, &ada, true).await, [8, 6, 6, 4, 3, 2, 1]);
 }
@@ -227,7 +233,7 @@ async fn a_listing_of_a_huge_old_index_continues_after_its_deadline() {
     }
     keep_in_old_layout(&blobs, 20_001, true).await;
     let (world, _) = cluster(&blobs, 7, true);
-    let list = || world.gateway.read_kept_jobs(&admin, Some(1), None, false);
+    let list = || world.gateway.archive.read_kept_jobs(&admin, Some(1), None, false);
     assert_eq!(list().await.expect_err("it takes too long").code(), Code::Unavailable);
     assert_eq!(list().await.expect("listed").jobs.len(), 1);
 }
@@ -251,6 +257,7 @@ async fn an_old_result_is_listed_while_a_later_old_one_with_its_id_is_retained()
     world.log.apply(&[Command::SetArchive(atelier_state::SetArchive { job: JobId(2), archive })]);
     blobs.put(&format!("index/runs/{}/of-bob", JobId(2)), "{}".into()).await.expect("stored");
     let admin = keyed(Role::Admin, "");
-    let page = world.gateway.read_kept_jobs(&admin, None, None, true).await.expect("listed");
+    let page =
+        world.gateway.archive.read_kept_jobs(&admin, None, None, true).await.expect("listed");
     assert_eq!(page.shadowed, [(JobId(2), "ada".to_owned())]);
 }

@@ -1,0 +1,35 @@
+//! Asks the leader which members are alive.
+
+use super::Replica;
+use crate::OPINIONS_MAX;
+use crate::convert::MemberLiveness;
+use crate::members::Roster;
+use atelier_state::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Replica {
+    /// Returns the live nodes; only this one if no leader responds.
+    pub(crate) async fn presumed_alive(&self) -> BTreeSet<NodeId> {
+        let opinions = self.opinions().await;
+        opinions.into_iter().filter_map(|(node, it)| it.alive.then_some(node)).collect()
+    }
+
+    /// The leader's opinions; without a leader only that this peer lives.
+    pub(crate) async fn opinions(&self) -> BTreeMap<NodeId, MemberLiveness> {
+        self.opinions_of(Roster::All).await
+    }
+
+    pub(crate) async fn opinions_of(&self, roster: Roster) -> BTreeMap<NodeId, MemberLiveness> {
+        let own = || {
+            BTreeMap::from([(
+                self.raft_status().node,
+                MemberLiveness {
+                    alive: true,
+                    features: self.leader.liveness.own_features(),
+                    ..MemberLiveness::default()
+                },
+            )])
+        };
+        self.leader.opinions_of(roster, OPINIONS_MAX).await.unwrap_or_else(|_| own())
+    }
+}

@@ -1,0 +1,91 @@
+//! Reads an image only for a caller that may see it.
+
+use super::Results;
+use crate::auth::tenancy::{is_visible_result, sees_everything};
+use crate::{RequestContext, beside};
+use atelier_artifacts::FetchError;
+use atelier_engine::text_to_image::pictures_of;
+use atelier_state::{CancelCause, Digest, Job, PartialResult};
+use bytes::Bytes;
+use tonic::Status;
+
+impl Results {
+    /// Fetches an image that the caller may see from a node, or after its job's purge from the archive.
+    pub(crate) async fn fetch_visible_or_archived(
+        &self,
+        context: &RequestContext,
+        image: Digest,
+    ) -> Result<Result<Bytes, FetchError>, Status> {
+        let identity = &context.principal.identity;
+        let fetched = self.fetch_visible(context, image).await?;
+        if matches!(fetched, Err(FetchError::NotFound(_) | FetchError::Unavailable { .. }))
+            && !is_visible_result(&self.replica.state(), identity, image)
+            && let Some(png) = self.archive.archived_image(identity, image).await?
+        {
+            return Ok(Ok(png));
+        }
+        Ok(fetched)
+    }
+
+    /// Fetches an artifact that the caller's tenant has uploaded or that one of its jobs names.
+    /// Any other is [`FetchError::NotFound`].
+    ///
+    /// # Errors
+    /// UNAVAILABLE if this node cannot catch up to find out whose it is.
+    async fn fetch_visible(
+        &self,
+        context: &RequestContext,
+        digest: Digest,
+    ) -> Result<Result<Bytes, FetchError>, Status> {
+        let identity = &context.principal.identity;
+        let fetched = self.artifacts.fetch(digest).await;
+        if sees_everything(identity) || is_visible_result(&self.replica.state(), identity, digest) {
+            return Ok(fetched);
+        }
+        let is_visible = match &fetched {
+            // A worker can write any mark into a result.
+            Ok(_) if self.replica.state().artifact_holders(&digest).is_some() => false,
+            Ok(png) => atelier_imaging::tenant_of(png).is_some_and(|tenant| identity.sees(&tenant)),
+            // It may be the caller's upload, so the caller must be told to retry.
+            Err(FetchError::Unavailable { .. }) => true,
+            Err(FetchError::NotFound(_) | FetchError::Archive { .. }) => false,
+        };
+        if is_visible || self.is_named_by_visible_job(context, digest).await? {
+            return Ok(fetched);
+        }
+        Ok(Err(FetchError::NotFound(digest)))
+    }
+
+    /// Inputs and partial results have no index, so this walks the jobs, under the limit for lists.
+    async fn is_named_by_visible_job(
+        &self,
+        context: &RequestContext,
+        digest: Digest,
+    ) -> Result<bool, Status> {
+        // The client may have learned the digest from a node that is ahead of this one.
+        self.replica.freshen(context).await?;
+        let turn = self.requests.reading.lists.of(&context.principal.client).wait().await;
+        let (state, identity) = (self.replica.state(), context.principal.identity.clone());
+        beside(move || {
+            let _turn = turn;
+            state.jobs().any(|(_, job)| identity.sees(&job.submit.tenant) && names(job, digest))
+        })
+        .await
+    }
+}
+
+/// Whether a job has a digest as a result, a partial result, an input image or a mask.
+fn names(job: &Job, digest: Digest) -> bool {
+    let is_partial = match job.cancel_cause() {
+        Some(CancelCause::Interrupted(partial) | CancelCause::Skipped { partial, .. }) => {
+            match partial {
+                PartialResult::Images(images) => images.contains(&digest),
+                PartialResult::Preview(preview) => preview == digest,
+            }
+        }
+        _ => false,
+    };
+    is_partial
+        || job.artifacts.iter().any(|artifact| artifact.digest == digest)
+        || pictures_of(&job.submit.kind, &job.submit.parameters).contains(&digest)
+}
