@@ -1,23 +1,35 @@
-//! Admits jobs.
+//! The one path into the queue, for image jobs, batches, retries, workflows and relayed requests.
+//!
+//! ```text
+//!   begin ──► (the service builds its job) ──► Intake::admit ──► propose ──► log
+//!   shutdown,                                  capacity, key     trace,
+//!   cluster time                               limits, webhook   stars
+//! ```
+//!
+//! Only [`Intake::admit`] creates an [`Admitted`], and nothing else can be proposed. The checks read
+//! the local view to refuse a job early; `apply` enforces the replicated limits.
 
-pub(crate) mod capacity;
-pub(crate) mod key_limits;
+mod capacity;
+mod key_limits;
+mod proposal;
 
-use crate::convert::{self, Stamp};
-use crate::error::{internal, not_proposed, refused};
+use crate::RequestContext;
+use crate::archive::Archive;
+use crate::convert::Stamp;
 use crate::gateway::Common;
 use crate::replica::Replica;
+use crate::requests::Requests;
 use crate::webhooks::Webhooks;
 use atelier_artifacts::Artifacts;
-use atelier_cluster::proposer::{ProposeFailure, Proposer};
+use atelier_cluster::proposer::Proposer;
 use atelier_cluster::traces::Tracer;
 use atelier_metrics::metrics::Metrics;
 use atelier_ports::{Clock, Entropy};
 use atelier_proto::client::v1 as wire;
 use atelier_state::webhooks::Target;
-use atelier_state::{Command, JobId, LogIndex, Reply, State, Submit, features};
+use atelier_state::{JobId, State, Submit, features};
+use key_limits::Allowance;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -25,7 +37,9 @@ use tonic::{Code, Status};
 #[non_exhaustive]
 pub struct Admission {
     replica: Arc<Replica>,
+    requests: Arc<Requests>,
     webhooks: Arc<Webhooks>,
+    archive: Arc<Archive>,
     proposer: Proposer,
     artifacts: Arc<Artifacts>,
     clock: Arc<dyn Clock>,
@@ -36,11 +50,33 @@ pub struct Admission {
     unfinished_bytes_max: u64,
 }
 
+/// Admits the jobs of one request. They are not in the state yet, so it counts what they will use.
+pub(crate) struct Intake<'a> {
+    admission: &'a Admission,
+    context: &'a RequestContext,
+    /// `None` for a caller without limits.
+    allowance: Option<Allowance<'a>>,
+    reserved_text_bytes: u64,
+    reserved_star_bytes: u64,
+}
+
+/// A job that may be proposed.
+pub(crate) struct Admitted {
+    submit: Submit,
+    webhook: Option<Target>,
+}
+
 impl Admission {
-    pub(crate) fn new(common: &Common, webhooks: &Arc<Webhooks>) -> Arc<Admission> {
+    pub(crate) fn new(
+        common: &Common,
+        webhooks: &Arc<Webhooks>,
+        archive: &Arc<Archive>,
+    ) -> Arc<Admission> {
         Arc::new(Admission {
             replica: common.replica.clone(),
+            requests: common.requests.clone(),
             webhooks: webhooks.clone(),
+            archive: archive.clone(),
             proposer: common.parts.proposer.clone(),
             artifacts: common.parts.artifacts.clone(),
             clock: common.parts.clock.clone(),
@@ -52,62 +88,49 @@ impl Admission {
         })
     }
 
-    /// Makes a job id: time first, so that ids sort by age, then chance.
-    pub fn new_job_id(&self) -> JobId {
-        let mut chance = [0; 16];
-        self.entropy.fill(&mut chance);
-        let chance = u128::from_be_bytes(chance) >> 48;
-        JobId((u128::from(self.clock.wall_ms()) << 80) | chance)
+    /// Begins a submission, and returns the time from which its timeout counts.
+    ///
+    /// # Errors
+    /// UNAVAILABLE while this node shuts down.
+    pub(crate) async fn begin(&self) -> Result<Duration, Status> {
+        self.requests.check_stays()?;
+        let begun = self.clock.now();
+
+        // A node that has just started may know neither the cluster's time nor the model's defaults.
+        self.clock.settled().await;
+        Ok(begun)
     }
 
-    /// Proposes a job, and records the time since `resolved` as the time to accept it.
-    pub(crate) async fn propose_job(
-        &self,
-        submit: Submit,
-        webhook: Option<Target>,
-        deadline: Duration,
-        resolved: Duration,
-    ) -> Result<wire::SubmitReply, Status> {
-        let what = format!("job {}", submit.job);
-        let agreement = self.tracer.part(&submit, "log");
-        let proposed =
-            self.replica.propose(self.submission(submit, webhook)?, deadline, &what).await;
-        if let Some(mut agreement) = agreement {
-            let index = proposed.as_ref().map_or(0, |(index, _)| index.0);
-            agreement.say("atelier.log_index", index);
-            agreement.end(proposed.as_ref().err().map(|status| status.message().to_owned()));
-        }
-        let (_, reply) = proposed?;
-        self.proposer.accept_times().record(self.clock.now().saturating_sub(resolved));
-        self.submitted(reply)
-    }
-
-    /// Reads the reply to a Submit that was not refused.
-    pub(crate) fn submitted(&self, reply: Reply) -> Result<wire::SubmitReply, Status> {
-        match reply {
-            Reply::Submitted { job, duplicate, log_index } => {
-                tracing::debug!(%job, duplicate, index = log_index.0, "job accepted");
-                let (job_id, log_index) = (job.to_string(), log_index.0);
-                Ok(wire::SubmitReply { job_id, duplicate, log_index })
-            }
-            other => Err(internal(format!("expected an accepted job, got {other:?}"))),
+    pub(crate) fn intake<'a>(&'a self, context: &'a RequestContext) -> Intake<'a> {
+        Intake {
+            admission: self,
+            context,
+            allowance: Allowance::of(self, context),
+            reserved_text_bytes: 0,
+            reserved_star_bytes: 0,
         }
     }
 
-    /// Counts what came of a submission: whether it was a duplicate, or why it was refused.
-    pub(crate) fn count_submitted(&self, duplicate: Result<bool, &Status>) {
-        self.metrics.submitted(match duplicate {
-            Ok(true) => "duplicate",
-            Ok(false) => "accepted",
-            Err(status) => match status.code() {
-                Code::Unavailable => "unavailable",
-                Code::DeadlineExceeded => "unknown",
-                _ => "refused",
-            },
+    /// Counts the outcome of a submission in the metrics.
+    pub(crate) fn count(&self, outcome: Result<&wire::SubmitReply, &Status>) {
+        self.metrics.submitted(match outcome.map_err(Status::code) {
+            Ok(reply) if reply.duplicate => "duplicate",
+            Ok(_) => "accepted",
+            Err(Code::Unavailable) => "unavailable",
+            Err(Code::DeadlineExceeded) => "unknown",
+            Err(_) => "refused",
         });
     }
 
-    /// What this peer and the settings, as they are at this moment, add to a submission.
+    /// Creates a job id. It begins with the time, so that ids sort by age; the rest is random.
+    pub fn new_job_id(&self) -> JobId {
+        let mut random = [0; 16];
+        self.entropy.fill(&mut random);
+        let random = u128::from_be_bytes(random) >> 48;
+        JobId((u128::from(self.clock.wall_ms()) << 80) | random)
+    }
+
+    /// Returns what this node and the current settings add to a submission.
     pub(crate) fn stamp(&self, state: &State) -> Stamp {
         let settings = state.settings();
         let has_settings = state.features() >= features::SETTINGS;
@@ -125,40 +148,34 @@ impl Admission {
             has_warnings: state.features() >= features::WARNINGS,
         }
     }
+}
 
-    /// Makes the command that accepts a job. `apply` checks the webhook's destination and limits.
-    pub(crate) fn submission(
-        &self,
+impl Intake<'_> {
+    /// Checks that a job fits beside the unfinished ones and the request's earlier ones.
+    ///
+    /// # Errors
+    /// RESOURCE_EXHAUSTED at a limit of the node or of the caller's key, unless the job repeats an
+    /// accepted one. FAILED_PRECONDITION if the cluster cannot deliver its webhook.
+    pub(crate) async fn admit(
+        &mut self,
         submit: Submit,
         webhook: Option<Target>,
-    ) -> Result<Command, Status> {
-        let Some(target) = webhook else { return Ok(Command::Submit(submit)) };
-        self.webhooks.check_can_deliver()?;
-        Ok(Command::WithWebhook(target, Box::new(Command::Submit(submit))))
-    }
-
-    pub(crate) fn outcome(
-        &self,
-        job: JobId,
-        answer: Result<(LogIndex, Reply), ProposeFailure>,
-    ) -> wire::BatchOutcome {
-        let result = match answer {
-            Ok((_, Reply::Submitted { job, duplicate, log_index })) => {
-                self.replica.acknowledged.fetch_max(log_index.0, Ordering::Relaxed);
-                let (job_id, log_index) = (job.to_string(), log_index.0);
-                Ok(wire::SubmitReply { job_id, duplicate, log_index })
-            }
-            Ok((_, Reply::Refused(refusal))) => Err(refused(&refusal)),
-            Ok((_, other)) => Err(internal(format!("expected an accepted job, got {other:?}"))),
-            Err(failure) => {
-                let leader = self.replica.leader.address();
-                Err(not_proposed(&failure, &format!("job {job}"), leader.as_deref()))
-            }
-        };
-        self.count_submitted(result.as_ref().map(|reply| reply.duplicate));
-        match result {
-            Ok(reply) => convert::batch_accepted(reply),
-            Err(status) => convert::batch_refused(&status),
+    ) -> Result<Admitted, Status> {
+        // A relayed request stores nothing but its ticket.
+        if !submit.is_transient() {
+            self.reserve_capacity(&submit)?;
         }
+
+        if webhook.is_some() {
+            self.admission.webhooks.check_can_deliver()?;
+        }
+
+        // Last, so that a job which is refused does not count against the key.
+        if let Some(allowance) = &mut self.allowance {
+            allowance.check(&submit).await?;
+            allowance.take(&submit);
+        }
+
+        Ok(Admitted { submit, webhook })
     }
 }

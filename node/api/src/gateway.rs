@@ -151,10 +151,9 @@ impl Gateway {
         let imports = Imports::new(&common, &models, &adapters, &inputs);
 
         let jobs = Jobs::new(&common, &archive, &models);
-        let admission = Admission::new(&common, &webhooks);
+        let admission = Admission::new(&common, &webhooks, &archive);
         let resolver = Resolver::new(&common, &archive, &models, &adapters, &inputs);
-        let submissions =
-            Submissions::new(&common, &archive, &results, &jobs, &admission, &resolver);
+        let submissions = Submissions::new(&common, &results, &jobs, &admission, &resolver);
         let served = Served::new(&common, &admission);
         let catalogs = PoolCatalogs::new(&common);
         let pools = Pools::new(&common, &webhooks, &archive, &inputs, &admission, &catalogs);

@@ -11,12 +11,13 @@ use crate::error::{self, status};
 use crate::messages::{Message, errors, pools as text};
 use crate::{CATCH_UP_MAX, GatewayParts, Leader, RequestContext};
 use atelier_auth::Authenticator;
-use atelier_cluster::proposer::Proposer;
+use atelier_cluster::proposer::{ProposeFailure, Proposer};
 use atelier_ports::view::View;
 use atelier_ports::{Clock, Log, RaftStatus};
 use atelier_state::mutants::{self, Mutant};
 use atelier_state::pools::PoolChange;
 use atelier_state::{Command, LogIndex, Refusal, Reply, State, features};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -76,8 +77,9 @@ impl Replica {
         self.leader.cluster.clone()
     }
 
-    /// Proposes a command on behalf of a client, and tells its failure as a status. The local view may show the entry
-    /// later: see [`Replica::catch_up`].
+    /// Proposes a command on behalf of the caller. `what` names it in an error.
+    ///
+    /// The local view may show the entry later: see [`Replica::catch_up`].
     pub(crate) async fn propose(
         &self,
         command: Command,
@@ -85,20 +87,31 @@ impl Replica {
         what: &str,
     ) -> Result<(LogIndex, Reply), Status> {
         let named = named_by(&command);
-        match self.proposer.propose_within(self.with_caller(command), deadline).await {
-            Ok((_, Reply::Refused(refusal))) => Err(match (refusal, named) {
-                (Refusal::Pool(refusal), Some((pool, tenant))) => {
-                    error::refused_by_pool(refusal, &pool, &tenant)
-                }
-                (refusal, _) => error::refused(&refusal),
-            }),
+        let proposed = self.proposer.propose_within(self.with_caller(command), deadline).await;
+
+        if let Ok((_, Reply::Refused(Refusal::Pool(refusal)))) = proposed
+            && let Some((pool, tenant)) = named
+        {
+            return Err(error::refused_by_pool(refusal, &pool, &tenant));
+        }
+        self.acknowledge(proposed, what)
+    }
+
+    /// Converts the outcome of a proposal for the client. Later reads on this node wait for its entry.
+    pub(crate) fn acknowledge(
+        &self,
+        proposed: Result<(LogIndex, Reply), ProposeFailure>,
+        what: impl Display,
+    ) -> Result<(LogIndex, Reply), Status> {
+        match proposed {
+            Ok((_, Reply::Refused(refusal))) => Err(error::refused(&refusal)),
             Ok((index, reply)) => {
                 self.acknowledged.fetch_max(index.0, Ordering::Relaxed);
                 Ok((index, reply))
             }
             Err(failure) => {
                 let leader = self.leader.address();
-                Err(error::not_proposed(&failure, what, leader.as_deref()))
+                Err(error::not_proposed(&failure, &what.to_string(), leader.as_deref()))
             }
         }
     }

@@ -164,31 +164,34 @@ impl Served {
         context: RequestContext,
         order: RelayOrder,
     ) -> Result<RelayedJob, Status> {
-        self.requests.check_stays()?;
-        let begun = self.clock.now();
-        let timeout = self.replica.settle(context.deadline).await;
+        let begun = self.admission.begin().await?;
+
         let mut random = [0; 8];
         self.entropy.fill(&mut random);
         let relay = u64::from_be_bytes(random);
         let submit = self.ticket(&context, order, relay)?;
         let deadline = Duration::from_millis(submit.deadline_ms - submit.submitted_ms);
-        let (id, served) = (submit.job, self.clone());
+        let id = submit.job;
+
+        let served = self.clone();
         let outcome = async move {
-            let submitted = async {
-                served.admission.check_key_limits_of(&context, &submit).await?;
-                served.admission.propose_job(submit, None, timeout, begun).await
+            let operation = async {
+                let job = served.admission.intake(&context).admit(submit, None).await?;
+                served.admission.propose(&context, job, begun).await
             };
-            let submitted = served.requests.measured(&context, "Submit", submitted).await;
-            served.admission.count_submitted(submitted.as_ref().map(|reply| reply.duplicate));
+            let submitted = served.requests.measured(&context, "Submit", operation).await;
+            served.admission.count(submitted.as_ref());
             let accepted = LogIndex(submitted?.log_index);
-            let (sight, view) =
-                (served.notifier.watch(id, &served.replica.view()), served.replica.log.view());
+
+            let sight = served.notifier.watch(id, &served.replica.view());
+            let view = served.replica.log.view();
             let identity = context.principal.identity;
             Ok(match wait::end_of(id, identity, accepted, sight, view, Arc::default()).await {
                 wait::End::Ended(job) => Some(*job),
                 wait::End::Unknown(_) => None,
             })
         };
+
         Ok(RelayedJob { id, relay: self.relays.open(relay), deadline, outcome: outcome.boxed() })
     }
 

@@ -1,12 +1,9 @@
-//! Accepts one job. Batches and retries share this code.
+//! Submits image jobs, alone or in a batch.
 
-mod batch;
 pub(crate) mod held;
 mod retry;
 
-use crate::admission::Admission;
-use crate::admission::capacity::Capacity;
-use crate::archive::Archive;
+use crate::admission::{Admission, Admitted, Intake};
 use crate::error::internal;
 use crate::gateway::Common;
 use crate::jobs::Jobs;
@@ -14,11 +11,10 @@ use crate::replica::Replica;
 use crate::requests::Requests;
 use crate::resolver::Resolver;
 use crate::results::Results;
-use crate::{GenerateRequest, RequestContext};
-use atelier_cluster::proposer::Proposer;
-use atelier_ports::Clock;
+use crate::{GenerateRequest, RequestContext, convert};
 use atelier_proto::client::v1 as wire;
 use std::sync::Arc;
+use tokio::sync::OnceCell;
 use tonic::Status;
 
 /// Submits image jobs, batches and retries.
@@ -26,19 +22,15 @@ use tonic::Status;
 pub struct Submissions {
     replica: Arc<Replica>,
     requests: Arc<Requests>,
-    archive: Arc<Archive>,
     results: Arc<Results>,
     jobs: Arc<Jobs>,
     admission: Arc<Admission>,
     resolver: Arc<Resolver>,
-    proposer: Proposer,
-    clock: Arc<dyn Clock>,
 }
 
 impl Submissions {
     pub(crate) fn new(
         common: &Common,
-        archive: &Arc<Archive>,
         results: &Arc<Results>,
         jobs: &Arc<Jobs>,
         admission: &Arc<Admission>,
@@ -47,13 +39,10 @@ impl Submissions {
         Arc::new(Submissions {
             replica: common.replica.clone(),
             requests: common.requests.clone(),
-            archive: archive.clone(),
             results: results.clone(),
             jobs: jobs.clone(),
             admission: admission.clone(),
             resolver: resolver.clone(),
-            proposer: common.parts.proposer.clone(),
-            clock: common.parts.clock.clone(),
         })
     }
 
@@ -63,7 +52,7 @@ impl Submissions {
         context: &RequestContext,
         request: wire::SubmitRequest,
     ) -> Result<wire::SubmitReply, Status> {
-        self.accept(context, self.read_request(context, request)).await
+        self.accept(context, read_request(context, request)).await
     }
 
     async fn accept(
@@ -71,59 +60,84 @@ impl Submissions {
         context: &RequestContext,
         request: Result<GenerateRequest, Status>,
     ) -> Result<wire::SubmitReply, Status> {
-        let accept = async {
-            self.requests.check_stays()?;
-            let (begun, request) = (self.clock.now(), request?);
-            // A node that has just started may not know the model yet, whose defaults the job gets.
-            self.clock.settled().await;
-            self.admission.check_key_limits(context, &request).await?;
-            self.catch_up_with_registry(context, [&request]).await;
-            let job = self.resolver.resolve(context, request).await?;
-            // The time before this depends on the request's input image and LoRAs, not on the node.
-            let resolved = self.clock.now();
-            let deadline = self.replica.time_left(context, begun);
-            let state = self.replica.state();
-            let (webhook, submit) =
-                (job.webhook.clone(), job.stamped(self.admission.stamp(&state)));
-            Capacity::beside(&state, &self.admission).take(&state, &submit)?;
-            drop(state);
-            let keep = submit.keep;
-            let reply = self.admission.propose_job(submit, webhook, deadline, resolved).await?;
-            if keep {
-                self.archive.keep_repeated(context, &reply).await?;
-            }
-            Ok(reply)
+        let operation = async {
+            let begun = self.admission.begin().await?;
+            let mut intake = self.admission.intake(context);
+            let job = self.prepare(context, &mut intake, &OnceCell::new(), request?).await?;
+            self.admission.propose(context, job, begun).await
         };
+
         // Boxed, because each caller that nests this large future multiplies it on the stack.
-        let result = self.requests.measured(context, "Submit", Box::pin(accept)).await;
-        self.admission.count_submitted(result.as_ref().map(|reply| reply.duplicate));
-        result
+        let outcome = self.requests.measured(context, "Submit", Box::pin(operation)).await;
+        self.admission.count(outcome.as_ref());
+        outcome
     }
 
-    /// Converts a gRPC request.
-    fn read_request(
+    /// Accepts several jobs, each with its own outcome.
+    pub(crate) async fn submit_batch(
         &self,
         context: &RequestContext,
-        request: wire::SubmitRequest,
-    ) -> Result<GenerateRequest, Status> {
-        GenerateRequest::from_wire(request).map_err(|empty| {
-            let invalid = crate::convert::new_job(*empty, context).err();
-            invalid.map_or_else(|| internal("a job without parameters"), Status::from)
-        })
+        batch: wire::SubmitBatchRequest,
+    ) -> Result<wire::SubmitBatchReply, Status> {
+        let operation = async {
+            let begun = self.admission.begin().await?;
+            convert::check_batch(&batch)?;
+            let context = context.for_batch();
+
+            // One at a time, because a prompt may expand to thousands of warnings.
+            let mut intake = self.admission.intake(&context);
+            let caught_up = OnceCell::new();
+            let mut jobs = Vec::with_capacity(batch.jobs.len());
+            for request in batch.jobs {
+                jobs.push(match read_request(&context, request) {
+                    Ok(request) => self.prepare(&context, &mut intake, &caught_up, request).await,
+                    Err(invalid) => Err(invalid),
+                });
+            }
+
+            let mut outcomes = Vec::with_capacity(jobs.len());
+            for outcome in self.admission.propose_all(&context, jobs, begun).await {
+                self.admission.count(outcome.as_ref());
+                outcomes.push(match outcome {
+                    Ok(reply) => convert::batch_accepted(reply),
+                    Err(status) => convert::batch_refused(&status),
+                });
+            }
+            Ok(wire::SubmitBatchReply { outcomes })
+        };
+        self.requests.measured(context, "SubmitBatch", operation).await
     }
 
-    /// Catches up with the leader if a request may name a version, a LoRA or a ControlNet, which
-    /// another node may just have changed. Without a leader, the proposal reports the failure.
-    /// Returns whether it was needed.
-    async fn catch_up_with_registry(
+    /// Resolves and admits a job. The jobs that share `caught_up` ask the leader at most once.
+    async fn prepare(
         &self,
         context: &RequestContext,
-        requests: impl IntoIterator<Item = &GenerateRequest>,
-    ) -> bool {
-        let is_needed = requests.into_iter().any(GenerateRequest::may_use_registry);
-        if is_needed {
-            let _ = self.replica.freshen(context).await;
+        intake: &mut Intake<'_>,
+        caught_up: &OnceCell<Result<(), Status>>,
+        request: GenerateRequest,
+    ) -> Result<Admitted, Status> {
+        intake.check_key_limits(&request).await?;
+
+        // Another node may just have changed the version, LoRA or ControlNet that the request names.
+        // Without a leader, the proposal reports the failure.
+        if request.may_use_registry() {
+            caught_up.get_or_init(|| self.replica.freshen(context)).await;
         }
-        is_needed
+
+        let mut job = self.resolver.resolve(context, request).await?;
+        let webhook = job.webhook.take();
+        let submit = job.stamped(self.admission.stamp(&self.replica.state()));
+        intake.admit(submit, webhook).await
     }
+}
+
+/// Converts a gRPC request.
+fn read_request(
+    context: &RequestContext,
+    request: wire::SubmitRequest,
+) -> Result<GenerateRequest, Status> {
+    GenerateRequest::from_wire(request).map_err(|empty| {
+        let invalid = convert::new_job(*empty, context).err();
+        invalid.map_or_else(|| internal("a job without parameters"), Status::from)
+    })
 }

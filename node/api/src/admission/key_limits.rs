@@ -2,7 +2,7 @@
 //!
 //! `apply` still decides: requests that run at the same time do not see each other here.
 
-use super::Admission;
+use super::{Admission, Intake};
 use crate::error::refused;
 use crate::messages::tenants;
 use crate::{CATCH_UP_MAX, GenerateRequest, RequestContext, or_default};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use tonic::{Code, Status};
 
 /// What the jobs of one request take of their key's limits.
-pub(crate) struct Allowance<'a> {
+pub(super) struct Allowance<'a> {
     admission: &'a Admission,
     key: u64,
     jobs: u64,
@@ -38,37 +38,34 @@ impl Admission {
         context: &RequestContext,
         request: &GenerateRequest,
     ) -> Result<(), Status> {
-        let Some(mut allowance) = Allowance::of(self, context) else { return Ok(()) };
-        let outline = self.outline(context, request);
-        context.run(Box::pin(allowance.check(&outline))).await
+        context.run(Box::pin(self.intake(context).check_key_limits(request))).await
     }
+}
 
-    /// As [`Admission::check_key_limits`], for a job that is ready to be proposed.
-    pub(crate) async fn check_key_limits_of(
-        &self,
-        context: &RequestContext,
-        submit: &Submit,
+impl Intake<'_> {
+    /// Checks the key's limits before a request is resolved, which may store images.
+    pub(crate) async fn check_key_limits(
+        &mut self,
+        request: &GenerateRequest,
     ) -> Result<(), Status> {
-        let Some(mut allowance) = Allowance::of(self, context) else { return Ok(()) };
-        allowance.check(submit).await
-    }
+        let Some(allowance) = &mut self.allowance else { return Ok(()) };
 
-    /// Returns the parts of a request's job that decide whether it is a repeat, and what it counts as.
-    pub(crate) fn outline(&self, context: &RequestContext, request: &GenerateRequest) -> Submit {
-        let key = or_default(&*request.job.idempotency_key, &context.idempotency_key);
-        let job = request.job.job_id.parse().unwrap_or_else(|_| self.new_job_id());
-        Submit {
-            tenant: context.tenant_of(&request.job.tenant).into(),
+        // These parts of the job decide whether it is a repeat, and what it counts as.
+        let key = or_default(&*request.job.idempotency_key, &self.context.idempotency_key);
+        let job = request.job.job_id.parse().unwrap_or_else(|_| self.admission.new_job_id());
+        let outline = Submit {
+            tenant: self.context.tenant_of(&request.job.tenant).into(),
             idempotency_key: (!key.is_empty()).then(|| key.into()),
             cost: request.image.images.max(1),
             ..Submit::new(job, "", Bytes::new())
-        }
+        };
+        allowance.check(&outline).await
     }
 }
 
 impl<'a> Allowance<'a> {
     /// Returns `None` for a caller without limits.
-    pub(crate) fn of(admission: &'a Admission, context: &RequestContext) -> Option<Allowance<'a>> {
+    pub(super) fn of(admission: &'a Admission, context: &RequestContext) -> Option<Allowance<'a>> {
         let (key, state) = (context.principal.identity.key()?.id, admission.replica.state());
         KeyLimit::ALL.into_iter().find(|kind| state.key_limit(key, *kind) > 0)?;
         let (ids, names) = (BTreeSet::new(), BTreeSet::new());
@@ -76,7 +73,7 @@ impl<'a> Allowance<'a> {
     }
 
     /// Checks that a job fits beside those that were taken.
-    pub(crate) async fn check(&mut self, submit: &Submit) -> Result<(), Status> {
+    pub(super) async fn check(&mut self, submit: &Submit) -> Result<(), Status> {
         let checked = self.check_in_view(submit);
         if checked.is_ok() {
             return checked;
@@ -90,7 +87,7 @@ impl<'a> Allowance<'a> {
     }
 
     /// Counts a job of a batch that will be proposed.
-    pub(crate) fn take(&mut self, submit: &Submit) {
+    pub(super) fn take(&mut self, submit: &Submit) {
         if self.is_repeat(submit) {
             return;
         }

@@ -5,7 +5,7 @@
 //! job whose inputs nobody has checked.
 
 use super::{Pools, admitting_pool, default_pool};
-use crate::admission::capacity::Capacity;
+use crate::admission::Admitted;
 use crate::convert::{self, NewJob};
 use crate::error::{refused, unavailable};
 use crate::input_images::Uploader;
@@ -35,8 +35,8 @@ struct Workflow {
 }
 
 enum Prepared {
-    /// Its files are stored, and this pool admits it.
-    New(String),
+    /// Its files are stored, and it is admitted.
+    New(Box<Admitted>),
     /// It repeats the job of this reply.
     Repeat(Reply),
 }
@@ -63,7 +63,7 @@ impl Pools {
         json: Bytes,
     ) -> Result<wire::SubmitReply, Status> {
         let read = self.read_workflow(context, json).await;
-        let mut request = read.inspect_err(|status| self.admission.count_submitted(Err(status)))?;
+        let mut request = read.inspect_err(|status| self.admission.count(Err(status)))?;
         // Only ComfyUI's own routes take a job's id from there.
         request.unknown_fields.extend(request.prompt_id.take().map(|_| "prompt_id".to_owned()));
         self.submit_workflow(context, job, pool, request).await
@@ -85,7 +85,7 @@ impl Pools {
         // Boxed, because each caller that nests this large future multiplies it on the stack.
         let accept = Box::pin(self.accept_workflow(context, job, pool, request));
         let result = self.requests.measured(context, "SubmitWorkflow", accept).await;
-        self.admission.count_submitted(result.as_ref().map(|reply| reply.duplicate));
+        self.admission.count(result.as_ref());
         result
     }
 
@@ -96,37 +96,27 @@ impl Pools {
         pool: &str,
         request: Request,
     ) -> Result<wire::SubmitReply, Status> {
-        self.requests.check_stays()?;
-        let (begun, keep) = (self.clock.now(), job.keep);
-        self.clock.settled().await;
+        let begun = self.admission.begin().await?;
+        let keep = job.keep;
+
         job.tenant = context.tenant_of(&job.tenant).to_owned();
         let warnings = warnings_of(&job, &request);
         job.warnings.extend(warnings);
         let workflow =
             self.requests.beside(move || Ok(Workflow::of(request))).await?.map_err(invalid)?;
         let job = convert::new_workflow(job, workflow.parameters.clone(), context)?;
-        let prepared = tokio::select! {
-            biased;
-            prepared = self.prepare_workflow(context, &job, pool, &workflow) => prepared?,
-            () = self.clock.sleep(self.replica.time_left(context, begun)) => {
-                return Err(unavailable(text::workflow_not_stored_in_time(), None));
-            }
+
+        let timeout = self.replica.time_left(context, begun);
+        let prepare = self.prepare_workflow(context, &job, pool, &workflow);
+        let Some(prepared) = self.clock.timeout(timeout, prepare).await else {
+            return Err(unavailable(text::workflow_not_stored_in_time(), None));
         };
         drop(workflow);
-        let reply = match prepared {
-            Prepared::Repeat(reply) => self.admission.submitted(reply)?,
-            Prepared::New(pool) => {
-                let webhook = job.webhook.clone();
-                let submit = job.stamped(self.admission.stamp(&self.replica.state()));
-                let submit = Submit { queue: Some(pool.into()), ..submit };
-                let (deadline, now) = (self.replica.time_left(context, begun), self.clock.now());
-                self.admission.propose_job(submit, webhook, deadline, now).await?
-            }
-        };
-        if keep {
-            self.archive.keep_repeated(context, &reply).await?;
+
+        match prepared? {
+            Prepared::New(job) => self.admission.propose(context, *job, begun).await,
+            Prepared::Repeat(reply) => self.admission.accepted(context, reply, keep).await,
         }
-        Ok(reply)
     }
 
     /// Only a new job may rest on a view that is behind, because `apply` checks it again.
@@ -142,6 +132,7 @@ impl Pools {
         if matches!(prepared, Ok(Prepared::New(_))) {
             return prepared;
         }
+
         self.replica.know_the_newest(CATCH_UP_MAX).await?;
         if self.replica.view().applied == seen {
             return prepared;
@@ -159,6 +150,7 @@ impl Pools {
         let View { state, applied } = self.replica.view();
         let mut submit = job.clone().stamped(self.admission.stamp(&state));
         submit.queue = intended_pool(&state, &submit, named).map(Into::into);
+
         if let Some(target) = &job.webhook {
             self.webhooks.check_can_deliver()?;
             state.check_webhook(&submit, target).map_err(|refusal| refused(&refusal))?;
@@ -166,20 +158,24 @@ impl Pools {
         if let Some(repeat) = state.reply_to_repeat(applied, &submit) {
             return repeat.map(Prepared::Repeat).map_err(|refusal| refused(&refusal));
         }
+
         let pool = admitting_pool(&state, named, &submit.tenant)?;
         if submit.keep {
             self.archive.check_can_keep(&state)?;
         }
         check_queue_room(&state, &pool, &submit.tenant).map_err(|refusal| refused(&refusal))?;
-        Capacity::beside(&state, &self.admission).take(&state, &submit)?;
         drop(state);
-        self.admission.check_key_limits_of(context, &submit).await?;
+
+        let tenant = submit.tenant.clone();
+        submit.queue = Some(pool.as_str().into());
+        let admitted = self.admission.intake(context).admit(submit, job.webhook.clone()).await?;
         self.check_classes(&pool, workflow).await?;
+
         for name in &workflow.inputs {
-            self.inputs.renew_input(&submit.tenant, name).await?;
+            self.inputs.renew_input(&tenant, name).await?;
         }
-        self.inputs.keep(&Uploader::of(&submit.tenant), workflow.stored.clone()).await?;
-        Ok(Prepared::New(pool))
+        self.inputs.keep(&Uploader::of(&tenant), workflow.stored.clone()).await?;
+        Ok(Prepared::New(Box::new(admitted)))
     }
 
     /// Refuses a node class that cannot run. While a catalog is missing, the workers decide.

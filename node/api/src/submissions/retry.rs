@@ -1,7 +1,6 @@
 //! Submits a failed job again.
 
 use super::Submissions;
-use crate::admission::capacity::Capacity;
 use crate::messages::errors;
 use crate::models::check_served;
 use crate::webhooks::inherited;
@@ -18,25 +17,28 @@ impl Submissions {
         id: &str,
     ) -> Result<wire::SubmitReply, Status> {
         let operation = async {
-            self.requests.check_stays()?;
-            let deadline = self.replica.settle(context.deadline).await;
+            let begun = self.admission.begin().await?;
             let failed = convert::job_id(id)?;
+
             let mut view = self.replica.find_visible(context, failed).await?;
             if view.state.job(failed).is_some_and(|job| !job.phase.is_terminal()) {
-                // Others may know of its end already.
-                self.replica.know_the_newest(deadline).await?;
+                // Other nodes may have applied its end already.
+                self.replica.know_the_newest(self.replica.time_left(context, begun)).await?;
                 view = self.replica.view();
             }
+
             let job = visible_job(&view.state, &context.principal.identity, failed)
                 .ok_or_else(|| not_found(failed))?;
             if job.submit.is_transient() {
                 return Err(errors::served_not_retried(failed).status(Code::FailedPrecondition));
             }
-            // Told without a proposal: whoever retries all that failed names most of them again.
+
+            // A client that retries all failed jobs names most of them again, so this needs no proposal.
             if let Some(first) = convert::retried(&view.state, job) {
                 let (job_id, log_index) = (first.id().to_string(), first.accepted.0);
                 return Ok(wire::SubmitReply { job_id, duplicate: true, log_index });
             }
+
             if job.phase != Phase::Failed && !self.results.has_lost_image(job).await {
                 let phase = job.phase.name();
                 return Err(errors::job_not_failed(failed, phase).status(Code::FailedPrecondition));
@@ -44,21 +46,19 @@ impl Submissions {
             if let Some(label) = &job.submit.model {
                 check_served(&view.state, label)?;
             }
+
             let submit = convert::retry(job, self.admission.stamp(&view.state));
-            Capacity::beside(&view.state, &self.admission).take(&view.state, &submit)?;
             let webhook = inherited(&view.state, job, &context.principal.identity);
             drop(view);
-            self.admission.check_key_limits_of(context, &submit).await?;
-            let what = format!("retrying job {failed}");
-            let (_, reply) = self
-                .replica
-                .propose(self.admission.submission(submit, webhook)?, deadline, &what)
-                .await?;
-            let reply = self.admission.submitted(reply)?;
-            // Its key outlives the job that it led to.
+            let job = self.admission.intake(context).admit(submit, webhook).await?;
+            let reply = self.admission.propose(context, job, begun).await?;
+
+            // A retry's idempotency key outlives its job.
             if reply.duplicate {
                 let first = convert::job_id(&reply.job_id)?;
-                self.replica.show(LogIndex(reply.log_index), &what).await?;
+                self.replica
+                    .show(LogIndex(reply.log_index), &format!("retrying job {failed}"))
+                    .await?;
                 if self.replica.state().job(first).is_none() {
                     return Err(errors::retry_purged(failed, first).status(Code::NotFound));
                 }

@@ -1,0 +1,111 @@
+//! Proposes admitted jobs, and converts the log's replies.
+
+use super::{Admission, Admitted};
+use crate::RequestContext;
+use crate::error::internal;
+use atelier_proto::client::v1 as wire;
+use atelier_state::{Command, Reply};
+use std::time::Duration;
+use tonic::Status;
+
+impl Admission {
+    /// Proposes one job, within the timeout of a request that began at `begun`.
+    pub(crate) async fn propose(
+        &self,
+        context: &RequestContext,
+        job: Admitted,
+        begun: Duration,
+    ) -> Result<wire::SubmitReply, Status> {
+        let what = match job.submit.retry_of {
+            Some(failed) => format!("retrying job {failed}"),
+            None => format!("job {}", job.submit.job),
+        };
+        // A retry only inherits its star, so repeating it does not bring back a removed one.
+        let keep = job.submit.keep && job.submit.retry_of.is_none();
+        let timeout = self.replica.time_left(context, begun);
+
+        // The time before this depends on the request's input images and LoRAs, not on the node.
+        let proposed_at = self.clock.now();
+        let span = self.tracer.part(&job.submit, "log");
+        let proposed = self.replica.propose(self.command(job), timeout, &what).await;
+        if let Some(mut span) = span {
+            span.say("atelier.log_index", proposed.as_ref().map_or(0, |(index, _)| index.0));
+            span.end(proposed.as_ref().err().map(|status| status.message().to_owned()));
+        }
+
+        let (_, reply) = proposed?;
+        self.proposer.accept_times().record(self.clock.now().saturating_sub(proposed_at));
+        self.accepted(context, reply, keep).await
+    }
+
+    /// Proposes the admitted jobs of a batch together, and returns the outcomes of all in order.
+    pub(crate) async fn propose_all(
+        &self,
+        context: &RequestContext,
+        jobs: Vec<Result<Admitted, Status>>,
+        begun: Duration,
+    ) -> Vec<Result<wire::SubmitReply, Status>> {
+        let mut commands = Vec::new();
+        let mut pending = Vec::new();
+        for job in jobs {
+            match job {
+                Ok(job) => {
+                    pending.push(Ok((job.submit.job, job.submit.keep)));
+                    commands.push(self.replica.with_caller(self.command(job)));
+                }
+                Err(refusal) => pending.push(Err(refusal)),
+            }
+        }
+
+        let timeout = self.replica.time_left(context, begun);
+        let mut replies = self.proposer.propose_all(commands, timeout).await.into_iter();
+
+        let mut outcomes = Vec::new();
+        for job in pending {
+            let outcome = async {
+                let (id, keep) = job?;
+                let proposed = replies.next().expect("each command has a reply");
+                let (_, reply) = self.replica.acknowledge(proposed, format_args!("job {id}"))?;
+                self.accepted(context, reply, keep).await
+            };
+            outcomes.push(outcome.await);
+        }
+        outcomes
+    }
+
+    /// Converts the reply that accepts a job. With `keep`, a repeat stars the job that it repeats.
+    pub(crate) async fn accepted(
+        &self,
+        context: &RequestContext,
+        reply: Reply,
+        keep: bool,
+    ) -> Result<wire::SubmitReply, Status> {
+        let Reply::Submitted { job, duplicate, log_index } = reply else {
+            return Err(internal(format!("expected an accepted job, got {reply:?}")));
+        };
+        tracing::debug!(%job, duplicate, index = log_index.0, "job accepted");
+
+        let reply =
+            wire::SubmitReply { job_id: job.to_string(), duplicate, log_index: log_index.0 };
+        if keep {
+            self.archive.keep_repeated(context, &reply).await?;
+        }
+        Ok(reply)
+    }
+
+    /// Builds the command that accepts a job. `apply` checks the webhook's destination and limits.
+    fn command(&self, Admitted { mut submit, webhook }: Admitted) -> Command {
+        // Storing a workflow, or resolving the rest of a batch, must not use up the job's deadline.
+        let delay_ms = self.clock.wall_ms().saturating_sub(submit.submitted_ms);
+        submit.submitted_ms += delay_ms;
+        if submit.deadline_ms > 0 {
+            submit.deadline_ms += delay_ms;
+        }
+
+        let command = Command::Submit(submit);
+        match webhook {
+            Some(target) => Command::WithWebhook(target, Box::new(command)),
+            None => command,
+        }
+    }
+}
