@@ -175,16 +175,12 @@ impl Archive {
         if !is_visible.await.map_err(not_read)? {
             return Ok(None);
         }
-        tokio::select! {
-            biased;
-            fetched = self.artifacts.fetch_archived_of(image, identity.confined_to()) => match fetched {
-                Ok(archived) => Ok(Some(archived.bytes)),
-                Err(FetchError::NotFound(_)) => Ok(None),
-                Err(error) => Err(not_fetched(error)),
-            },
-            () = self.clock.sleep(IMAGE_READ_MAX) => {
-                Err(storage_unavailable(errors::archive_unavailable(BlobFault::Unreachable)))
-            }
+        let fetch = self.artifacts.fetch_archived_of(image, identity.confined_to());
+        match self.clock.timeout(IMAGE_READ_MAX, fetch).await {
+            Some(Ok(archived)) => Ok(Some(archived.bytes)),
+            Some(Err(FetchError::NotFound(_))) => Ok(None),
+            Some(Err(error)) => Err(not_fetched(error)),
+            None => Err(storage_unavailable(errors::archive_unavailable(BlobFault::Unreachable))),
         }
     }
 

@@ -61,13 +61,11 @@ impl Backups {
         context: &RequestContext,
     ) -> (Result<wire::ListBackupsReply, Status>, Result<wire::ListBackupsReply, Status>) {
         let list = |in_storage| async move {
-            tokio::select! {
-                biased;
-                listed = self.read_backups(context, in_storage) => listed,
-                () = self.clock.sleep(LIST_WAIT_MAX) => {
-                    Err(failed("listing the backups timed out; run `atelier doctor`".to_owned()))
-                }
-            }
+            let listed =
+                self.clock.timeout(LIST_WAIT_MAX, self.read_backups(context, in_storage)).await;
+            listed.ok_or_else(|| {
+                failed("listing the backups timed out; run `atelier doctor`".to_owned())
+            })?
         };
         tokio::join!(list(true), list(false))
     }

@@ -259,10 +259,7 @@ impl Diagnostics {
     async fn model(&self, info: EngineInfo) -> (wire::Finding, usize) {
         let mut looked = self.look(&info).await;
         if let Ok(Look::Reading { .. }) = looked {
-            tokio::select! {
-                () = self.examined.model.idle() => {}
-                () = self.clock.sleep(READ_MAX) => {}
-            }
+            self.clock.timeout(READ_MAX, self.examined.model.idle()).await;
             looked = self.look(&info).await;
         }
         let whole = if looked == Ok(Look::Same) { info.files.files.len() } else { 0 };

@@ -159,13 +159,9 @@ impl Inputs {
     ) -> Result<Bytes, Status> {
         let mut bytes = BytesMut::new();
         loop {
-            let chunk = tokio::select! {
-                biased;
-                chunk = chunks.next() => chunk,
-                () = self.clock.sleep(SILENCE_MAX) => {
-                    let text = errors::image_upload_timeout(SILENCE_MAX.as_secs(), bytes.len());
-                    return Err(text.status(Code::DeadlineExceeded));
-                }
+            let Some(chunk) = self.clock.timeout(SILENCE_MAX, chunks.next()).await else {
+                let text = errors::image_upload_timeout(SILENCE_MAX.as_secs(), bytes.len());
+                return Err(text.status(Code::DeadlineExceeded));
             };
             let Some(chunk) = chunk else { return Ok(bytes.freeze()) };
             bytes.extend_from_slice(&chunk?);

@@ -119,14 +119,11 @@ impl Inventory {
             true => (Scope::Registered, &self.reports.registered, REGISTERED_WITHIN),
             false => (Scope::All, &self.reports.full, deadline),
         };
-        let _permit = tokio::select! {
-            biased;
-            permit = permits.acquire() => permit.map_err(error::internal)?,
-            () = self.clock.sleep(deadline / 4) => {
-                let busy = errors::inventory_busy();
-                return Err(error::status(Code::ResourceExhausted, busy, None, Some(1)));
-            }
+        let Some(permit) = self.clock.timeout(deadline / 4, permits.acquire()).await else {
+            let busy = errors::inventory_busy();
+            return Err(error::status(Code::ResourceExhausted, busy, None, Some(1)));
         };
+        let _permit = permit.map_err(error::internal)?;
         let report = self.artifacts.report(scope, without, within.min(deadline / 2)).await;
         let mut report = to_wire(&report);
         if without.is_none() && !request.registered_only {

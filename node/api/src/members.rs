@@ -343,10 +343,7 @@ impl Members {
         shown: impl Fn(&RaftStatus) -> bool,
     ) -> Result<wire::Member, Status> {
         let mut status = self.replica.log.status();
-        tokio::select! {
-            _ = status.wait_for(|status| shown(status)) => {}
-            () = self.clock.sleep(CATCH_UP_MAX) => {}
-        }
+        self.clock.timeout(CATCH_UP_MAX, status.wait_for(|status| shown(status))).await;
         let opinions = self.replica.opinions().await;
         Ok(convert::member(node, &self.replica.raft_status(), &self.replica.state(), &opinions))
     }

@@ -64,19 +64,13 @@ impl Mute {
             let mut changes = self.0.times.subscribe();
             // Read again, because a change before the subscription wakes nobody.
             let Some(remaining) = self.remaining() else { return };
-            tokio::select! {
-                () = self.0.clock.sleep(remaining) => {}
-                _ = changes.changed() => {}
-            }
+            self.0.clock.timeout(remaining, changes.changed()).await;
         }
     }
 
     /// Waits until the node is not muted, for at most `limit`.
     async fn hold(&self, limit: Duration) {
-        tokio::select! {
-            () = self.ended() => {}
-            () = self.0.clock.sleep(limit) => {}
-        }
+        self.0.clock.timeout(limit, self.ended()).await;
     }
 }
 

@@ -12,7 +12,7 @@ use crate::messages::{Message, errors, pools as text};
 use crate::{CATCH_UP_MAX, GatewayParts, Leader, RequestContext};
 use atelier_auth::Authenticator;
 use atelier_cluster::proposer::{ProposeFailure, Proposer};
-use atelier_ports::view::View;
+use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, Log, RaftStatus};
 use atelier_state::mutants::{self, Mutant};
 use atelier_state::pools::PoolChange;
@@ -30,6 +30,7 @@ const STARTUP_WAIT_MAX: Duration = Duration::from_secs(3);
 #[non_exhaustive]
 pub struct Replica {
     pub(crate) log: Arc<dyn Log>,
+    view: ViewHandle,
     authenticator: Authenticator,
     proposer: Proposer,
     pub(crate) leader: Leader,
@@ -46,6 +47,7 @@ impl Replica {
     pub(crate) fn new(parts: &GatewayParts) -> Arc<Replica> {
         Arc::new(Replica {
             log: parts.log.clone(),
+            view: parts.log.view_handle(),
             authenticator: parts.authenticator.clone(),
             proposer: parts.proposer.clone(),
             leader: parts.leader.clone(),
@@ -59,12 +61,17 @@ impl Replica {
 
     /// Returns the newest applied state.
     pub(crate) fn state(&self) -> State {
-        self.view().state
+        self.view.state()
     }
 
     /// Returns the newest applied state, with its index.
     pub fn view(&self) -> View {
-        self.log.view().borrow().clone()
+        self.view.get()
+    }
+
+    /// Returns a handle for waiting on later views.
+    pub(crate) fn watch(&self) -> ViewHandle {
+        self.log.view_handle()
     }
 
     /// Returns Raft's current status.
@@ -123,7 +130,7 @@ impl Replica {
     /// peer finds it made.
     pub(crate) async fn show(&self, index: LogIndex, what: &str) -> Result<(), Status> {
         self.catch_up(index).await;
-        let applied = self.view().applied;
+        let applied = self.view.applied();
         if applied >= index || mutants::is(Mutant::ChangeShownEarly) {
             return Ok(());
         }
@@ -134,21 +141,15 @@ impl Replica {
 
     /// Waits briefly for something that a new cluster reaches within a second.
     pub(crate) async fn wait_for_startup(&self, is_done: impl Fn(&State) -> bool) {
-        let mut view = self.log.view();
-        let done = async { drop(view.wait_for(|view| is_done(&view.state)).await) };
-        tokio::select! {
-            biased;
-            () = done => {}
-            () = self.clock.sleep(STARTUP_WAIT_MAX) => {}
-        }
+        self.clock.timeout(STARTUP_WAIT_MAX, self.watch().until(|view| is_done(&view.state))).await;
     }
 
     /// Refuses what an older node could not decode.
     pub(crate) async fn check_has_pools(&self) -> Result<(), Status> {
-        if self.view().state.features() < features::POOLS {
+        if self.state().features() < features::POOLS {
             self.know_the_newest(CATCH_UP_MAX).await?;
         }
-        level_needed(&self.view().state, features::POOLS, text::pools_need_level)
+        level_needed(&self.state(), features::POOLS, text::pools_need_level)
     }
 
     /// Returns what remains of the deadline of a request that began at `begun`.

@@ -121,11 +121,9 @@ impl Served {
                 || (applied.0 >= attach.token
                     && (state.features() < features::SERVED_ROUTING || is_registered()))
         };
-        let mut view = self.replica.log.view();
-        tokio::select! {
-            biased;
-            _ = view.wait_for(is_decided) => {}
-            () = self.clock.sleep(COMMIT_MAX) => return false,
+        let mut view = self.replica.watch();
+        if self.clock.timeout(COMMIT_MAX, view.until(is_decided)).await.is_none() {
+            return false;
         }
         self.replica.state().is_reference_model(model, &attach.label) != Some(false)
     }
@@ -184,7 +182,7 @@ impl Served {
             let accepted = LogIndex(submitted?.log_index);
 
             let sight = served.notifier.watch(id, &served.replica.view());
-            let view = served.replica.log.view();
+            let view = served.replica.watch();
             let identity = context.principal.identity;
             Ok(match wait::end_of(id, identity, accepted, sight, view, Arc::default()).await {
                 wait::End::Ended(job) => Some(*job),

@@ -64,11 +64,10 @@ impl Access {
     ) -> Result<Identity, Status> {
         let timeout = timeout.and_then(crate::grpc::timeout_of).unwrap_or(DEADLINE_DEFAULT);
         let deadline = RequestContext::new(Principal::default()).with_timeout(timeout).deadline;
-        let is_current = tokio::select! {
-            biased;
-            () = self.first_catch_up(attempt), if denial == Denial::NotCaughtUp => true,
-            is_current = self.confirm_policy(), if denial != Denial::NotCaughtUp => is_current,
-            () = self.clock.sleep(deadline) => false,
+        let is_current = if denial == Denial::NotCaughtUp {
+            self.clock.timeout(deadline, self.first_catch_up(attempt)).await.is_some()
+        } else {
+            self.clock.timeout(deadline, self.confirm_policy()).await == Some(true)
         };
         self.authenticator.check(attempt).map_err(|denial| match denial {
             // The key may be valid, and a client gives up after UNAUTHENTICATED.
@@ -84,11 +83,7 @@ impl Access {
 
     /// For requests that work without a quorum: where there is one, a revoked key must fail.
     async fn check_after_brief_wait(&self, attempt: &Attempt<'_>) -> Result<Identity, Status> {
-        tokio::select! {
-            biased;
-            _ = self.confirm_policy() => {}
-            () = self.clock.sleep(BRIEF_WAIT) => {}
-        }
+        self.clock.timeout(BRIEF_WAIT, self.confirm_policy()).await;
         self.authenticator.check(attempt).map_err(denied)
     }
 
@@ -152,11 +147,7 @@ impl Access {
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Option<T> {
-        tokio::select! {
-            biased;
-            reply = call => reply.ok().map(Response::into_inner),
-            () = self.clock.sleep(BRIEF_WAIT / 2) => None,
-        }
+        self.clock.timeout(BRIEF_WAIT / 2, call).await?.ok().map(Response::into_inner)
     }
 
     /// Waits until a request no longer depends on this node's first catch-up.

@@ -71,9 +71,9 @@ impl Access {
     async fn inspect_at(&self, address: &str) -> Result<InspectReply, Status> {
         let member = self.replica.leader.lines.credentials(address);
         let mut member = member.map_err(|error| Status::unavailable(error.to_string()))?;
-        tokio::select! {
-            reply = member.inspect(InspectRequest {}) => Ok(reply?.into_inner()),
-            () = self.clock.sleep(INSPECT_MAX) => Err(Status::unavailable("timeout")),
+        match self.clock.timeout(INSPECT_MAX, member.inspect(InspectRequest {})).await {
+            Some(reply) => Ok(reply?.into_inner()),
+            None => Err(Status::unavailable("timeout")),
         }
     }
 }

@@ -150,11 +150,7 @@ impl Comfy {
                 (prompt.submitted, bytes_max) = (Some(Box::new(submitted)), left);
             }
         };
-        tokio::select! {
-            biased;
-            () = add => {}
-            () = self.clock.sleep(GRAPHS_WAIT_MAX) => {}
-        }
+        self.clock.timeout(GRAPHS_WAIT_MAX, add).await;
     }
 
     async fn submitted_for(&self, job: &Job) -> Option<Submitted> {

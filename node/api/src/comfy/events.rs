@@ -220,8 +220,8 @@ impl Follower {
     }
 
     fn search(&mut self) {
-        let mut view = self.comfy.replica.log.view();
-        let state = view.borrow_and_update().state.clone();
+        let mut view = self.comfy.replica.watch();
+        let state = view.get_and_mark_seen().state;
         self.found.extend(self.filter.accepted_after(&state, &PhaseKind::ALL, self.sequence));
         self.sequence = self.sequence.max(self.filter.newest_sequence(&state));
         self.unfinished = self.filter.count(&state);

@@ -170,11 +170,8 @@ impl Comfy {
     }
 
     async fn describe_end_soon<'a>(&self, job: &'a Job) -> Option<(Ended, &'a Job)> {
-        tokio::select! {
-            biased;
-            ended = self.describe_end(job) => Some((ended.ok()?, job)),
-            () = self.clock.sleep(OUTPUTS_WAIT_MAX) => None,
-        }
+        let ended = self.clock.timeout(OUTPUTS_WAIT_MAX, self.describe_end(job)).await?;
+        Some((ended.ok()?, job))
     }
 }
 

@@ -4,7 +4,7 @@
 //! election that may have delayed the commit.
 
 use super::Comfy;
-use atelier_ports::view::View;
+use atelier_ports::view::ViewHandle;
 use atelier_ports::{Clock, tasks};
 use atelier_state::{Job, LogIndex};
 use std::collections::VecDeque;
@@ -34,7 +34,7 @@ impl Settled {
     pub(super) fn start(&self, comfy: &Comfy) {
         self.0.get_or_init(|| {
             let (sender, receiver) = watch::channel(None);
-            let task = follow(comfy.replica.log.view(), comfy.clock.clone(), sender);
+            let task = follow(comfy.replica.watch(), comfy.clock.clone(), sender);
             (receiver, AbortOnDropHandle::new(tasks::spawn(task)))
         });
     }
@@ -57,13 +57,13 @@ impl Since {
 }
 
 async fn follow(
-    mut view: watch::Receiver<View>,
+    mut view: ViewHandle,
     clock: Arc<dyn Clock>,
     settled: watch::Sender<Option<LogIndex>>,
 ) {
     let mut samples = VecDeque::new();
     loop {
-        let applied = view.borrow_and_update().applied;
+        let applied = view.get_and_mark_seen().applied;
         samples.push_back(applied);
         if samples.len() > TICKS {
             let oldest = samples.pop_front();

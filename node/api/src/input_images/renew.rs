@@ -78,11 +78,7 @@ impl Inputs {
                 }
             }
         };
-        tokio::select! {
-            biased;
-            () = Box::pin(renew) => {}
-            () = self.clock.sleep(RENEWAL_MAX) => {}
-        }
+        self.clock.timeout(RENEWAL_MAX, Box::pin(renew)).await;
     }
 
     async fn renew(&self, uploader: &Uploader, digest: Digest) -> Result<(), String> {

@@ -80,15 +80,13 @@ impl Jobs {
         accepted: &wire::SubmitReply,
         mut waiter: JobWaiter,
     ) -> Result<wire::Job, Status> {
-        let ended = tokio::select! {
-            ended = self.ended(context, accepted) => ended,
-            () = self.clock.sleep(HELD_MAX) => {
-                let message = errors::job_still_running(&accepted.job_id, HELD_MAX.as_secs());
-                Err(message.status(Code::DeadlineExceeded))
-            }
-        };
+        let ended = self.clock.timeout(HELD_MAX, self.ended(context, accepted)).await;
         waiter.told();
-        ended
+
+        ended.ok_or_else(|| {
+            errors::job_still_running(&accepted.job_id, HELD_MAX.as_secs())
+                .status(Code::DeadlineExceeded)
+        })?
     }
 
     async fn ended(

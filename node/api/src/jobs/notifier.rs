@@ -5,7 +5,7 @@
 //! change means is for the watch to see, in a view that is at least as new.
 
 use crate::limits::fair_semaphore::Shares;
-use atelier_ports::view::View;
+use atelier_ports::view::{View, ViewHandle};
 use atelier_state::{Job, JobId, State};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -49,14 +49,15 @@ pub(crate) struct Sight {
 
 impl JobNotifier {
     /// Looks at each new view until `stop`, or until there are no more.
-    pub async fn run(self: Arc<Self>, mut view: watch::Receiver<View>, stop: CancellationToken) {
+    pub async fn run(self: Arc<Self>, view: watch::Receiver<View>, stop: CancellationToken) {
+        let mut view = ViewHandle::from(view);
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 changed = view.changed() => if changed.is_err() { return },
             }
-            let state = view.borrow_and_update().state.clone();
+            let state = view.get_and_mark_seen().state;
             self.look(&state).await;
         }
     }

@@ -27,9 +27,7 @@ impl Jobs {
         };
         let job = Bytes::copy_from_slice(&job.to_bytes());
         let request = InheritRequest { cluster: self.replica.cluster(), job };
-        tokio::select! {
-            answer = peer.inherit(Request::new(request)) => answer.is_ok_and(|told| told.get_ref().inherited),
-            () = self.clock.sleep(ANSWERS_MAX) => false,
-        }
+        let reply = self.clock.timeout(ANSWERS_MAX, peer.inherit(Request::new(request))).await;
+        matches!(reply, Some(Ok(reply)) if reply.get_ref().inherited)
     }
 }

@@ -3,13 +3,13 @@
 //! A wait is what a watch is without steps and places: it looks at its job when that has changed,
 //! and says so once it has ended. It owns no task; all waits of a stream end with it.
 
+use super::notifier::{JobNotifier, Sight, WAITS_MAX};
 use crate::error::unavailable;
-use crate::jobs::notifier::{JobNotifier, Sight, WAITS_MAX};
 use crate::limits::fair_semaphore::Caller;
 use crate::messages::errors;
 use crate::{convert, visible_job};
 use atelier_auth::Identity;
-use atelier_ports::view::View;
+use atelier_ports::view::ViewHandle;
 use atelier_ports::{Clock, RaftStatus};
 use atelier_proto::client::v1 as wire;
 use atelier_state::{JobId, LogIndex, State};
@@ -38,7 +38,7 @@ pub(crate) struct Waits {
     pub(crate) identity: Identity,
     pub(crate) caller: Caller,
     pub(crate) lookout: Arc<JobNotifier>,
-    pub(crate) view: watch::Receiver<View>,
+    pub(crate) view: ViewHandle,
     pub(crate) raft: watch::Receiver<RaftStatus>,
     pub(crate) leaving: watch::Receiver<bool>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -136,7 +136,7 @@ impl Waiting {
             let share = self.waits.caller.take(1).ok_or_else(|| {
                 errors::too_many_awaited_jobs(WAITS_MAX).status(Code::ResourceExhausted)
             })?;
-            let sight = self.waits.lookout.watch(job, &self.waits.view.borrow());
+            let sight = self.waits.lookout.watch(job, &self.waits.view.get());
             let (identity, view) = (self.waits.identity.clone(), self.waits.view.clone());
             let end = end_of(job, identity, after, sight, view, self.early.clone());
             self.open.push(end.inspect(|_| drop(share)).boxed());
@@ -175,18 +175,18 @@ pub(crate) async fn end_of(
     identity: Identity,
     after: LogIndex,
     mut sight: Sight,
-    mut view: watch::Receiver<View>,
+    mut view: ViewHandle,
     early: Arc<Mutex<()>>,
 ) -> End {
-    if view.borrow().applied < after {
+    if view.applied() < after {
         let _foremost = early.lock().await;
-        if view.wait_for(|view| view.applied >= after).await.is_err() {
+        if view.reached(after).await.is_err() {
             // The log is gone, and the peer with it; the stream ends by its own means.
             std::future::pending::<()>().await;
         }
     }
     loop {
-        if let Some(end) = end_in(&view.borrow().state, &identity, job) {
+        if let Some(end) = end_in(&view.state(), &identity, job) {
             return end;
         }
         sight.changed().await;

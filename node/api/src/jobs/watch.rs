@@ -5,15 +5,15 @@
 //! worker that holds the lease at the moment; when the lease moves, the old worker's steps are
 //! dropped and the new one's are followed.
 
+use super::notifier::Sight;
 use crate::auth::own_figures::positioned;
 use crate::error::unavailable;
-use crate::jobs::notifier::Sight;
 use crate::messages::errors;
 use crate::{convert, not_found, visible_job};
 use atelier_auth::Identity;
 use atelier_cluster::progress::ProgressFollower;
 use atelier_engine::port::{EngineStep, Preview};
-use atelier_ports::view::View;
+use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, RaftStatus};
 use atelier_proto::client::v1 as wire;
 use atelier_state::{FencingToken, Job, JobId, LogIndex, NodeId, Phase};
@@ -39,7 +39,7 @@ pub(crate) struct Watch {
     pub(crate) identity: Identity,
     pub(crate) sight: Sight,
     pub(crate) previews: bool,
-    pub(crate) view: watch::Receiver<View>,
+    pub(crate) view: ViewHandle,
     pub(crate) raft: watch::Receiver<RaftStatus>,
     pub(crate) leaving: watch::Receiver<bool>,
     pub(crate) progress: ProgressFollower,
@@ -143,7 +143,7 @@ impl Following {
     /// The job as it is now; where its lease has moved its steps are forgotten. Log index and preview
     /// are left open.
     fn look(&mut self) -> Result<wire::JobEvent, Status> {
-        let view = self.watch.view.borrow().clone();
+        let view = self.watch.view.get();
         self.seen = view.applied;
         // Checked each time: after a purge, another tenant may use the id.
         let job = visible_job(&view.state, &self.watch.identity, self.watch.job)

@@ -204,10 +204,7 @@ impl Members {
                 None => status.leader.is_some() && status.leader != before,
             };
             let mut status = self.replica.log.status();
-            tokio::select! {
-                _ = status.wait_for(leads) => {}
-                () = self.clock.sleep(CATCH_UP_MAX) => {}
-            }
+            self.clock.timeout(CATCH_UP_MAX, status.wait_for(leads)).await;
             let leader = self.replica.raft_status().leader;
             if let Some(leader) = leader.filter(|_| leader != before) {
                 let mut record = self.replica.record(author, deadline);
@@ -263,11 +260,9 @@ impl Members {
         let operation = async {
             let deadline = context.deadline;
             let index = LogIndex(log_index);
-            let mut view = self.replica.log.view();
-            let reached = tokio::select! {
-                reached = view.wait_for(|view| view.applied >= index) => reached.is_ok(),
-                () = self.clock.sleep(deadline) => false,
-            };
+            let mut view = self.replica.watch();
+            let reached =
+                matches!(self.clock.timeout(deadline, view.reached(index)).await, Some(Ok(())));
             let applied = self.replica.view().applied.0;
             if !reached {
                 return Err(unavailable(errors::node_lagging(applied, log_index), None));

@@ -41,10 +41,7 @@ impl Models {
         if let Some((_, drawer)) = known.filter(|(known, _)| *known == newest) {
             return drawer;
         }
-        let drawer = tokio::select! {
-            drawer = self.asked_of_others(&newest.1) => drawer,
-            () = self.clock.sleep(TOLD_MAX) => None,
-        };
+        let drawer = self.clock.timeout(TOLD_MAX, self.asked_of_others(&newest.1)).await.flatten();
         let Some(drawer) = drawer else {
             return Drawer { guided: self.model_is_guided(), ..Drawer::default() };
         };

@@ -18,7 +18,7 @@ impl Replica {
         let caller =
             caller.filter(|it| matches!(it, Caller::Key(_)) || self.authenticator.has_token());
         match caller {
-            Some(caller) if self.log.view().borrow().state.features() >= features::CLUSTER_ID => {
+            Some(caller) if self.state().features() >= features::CLUSTER_ID => {
                 Command::OnBehalfOf(caller, Box::new(command))
             }
             _ => command,

@@ -139,7 +139,7 @@ impl Leader {
         };
         let status = self.log.status().borrow().clone();
         let (now, liveness) = (self.clock.now(), self.liveness.get());
-        let View { state, applied } = self.log.view().borrow().clone();
+        let View { state, applied } = self.log.view_handle().get();
         let opinion = |node: &NodeId| {
             if state.admission(*node).is_some() {
                 return opinion_of(liveness.worker(now, *node));
@@ -269,10 +269,7 @@ impl Leader {
                 self.clock.sleep(RETRY_PAUSE).await;
             }
         };
-        let result = tokio::select! {
-            result = attempts => Some(result),
-            () = self.clock.sleep(within) => None,
-        };
+        let result = self.clock.timeout(within, attempts).await;
         result.unwrap_or(Err(last))
     }
 

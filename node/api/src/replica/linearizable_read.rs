@@ -69,7 +69,7 @@ impl Replica {
     }
 
     pub(crate) fn may_be_stale(&self) -> Status {
-        let (raft, applied) = (self.raft_status(), self.view().applied.0);
+        let (raft, applied) = (self.raft_status(), self.view.applied().0);
         let cause = match raft.leader {
             None => errors::read_without_leader(raft.node, applied),
             Some(_) => errors::read_without_quorum(raft.node, applied),
@@ -114,18 +114,7 @@ impl Replica {
 
     /// Waits, not for long, until the local view contains an entry.
     pub async fn catch_up(&self, index: LogIndex) {
-        let mut view = self.log.view();
-        let reached = async {
-            while view.borrow_and_update().applied < index {
-                if view.changed().await.is_err() {
-                    return;
-                }
-            }
-        };
-        tokio::select! {
-            () = reached => {}
-            () = self.clock.sleep(CATCH_UP_MAX) => {}
-        }
+        self.clock.timeout(CATCH_UP_MAX, self.watch().reached(index)).await;
     }
 
     /// Waits until the local view has come as far as a client has seen elsewhere.
@@ -134,7 +123,7 @@ impl Replica {
     /// UNAVAILABLE when this peer lags for long: another one may be ahead.
     pub(crate) async fn reach(&self, index: LogIndex) -> Result<(), Status> {
         self.catch_up(index).await;
-        let applied = self.view().applied;
+        let applied = self.view.applied();
         if applied >= index {
             return Ok(());
         }

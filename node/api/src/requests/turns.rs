@@ -87,11 +87,9 @@ impl Requests {
     }
 
     async fn in_time(&self, among: &Shares) -> Result<Share, Status> {
-        tokio::select! {
-            share = among.of(&caller()).wait() => Ok(share),
-            () = self.clock.sleep(TURN_MAX) => {
-                Err(unavailable(errors::image_workers_busy(AT_ONCE_MAX, AT_ONCE_OF_ONE), None))
-            }
-        }
+        let share = self.clock.timeout(TURN_MAX, among.of(&caller()).wait()).await;
+        share.ok_or_else(|| {
+            unavailable(errors::image_workers_busy(AT_ONCE_MAX, AT_ONCE_OF_ONE), None)
+        })
     }
 }

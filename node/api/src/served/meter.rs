@@ -5,13 +5,12 @@
 use super::Served;
 use crate::{RequestContext, TENANT_DEFAULT};
 use atelier_cluster::proposer::{ProposeFailure, Proposer};
-use atelier_ports::view::View;
+use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, tasks};
 use atelier_state::usage::{Charge, Consumption};
 use atelier_state::{Command, JobId, Phase, features};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// Proposals of one charge; then it is dropped with a warning. Each waits for a leader.
 const PROPOSALS_MAX: u32 = 60;
@@ -33,7 +32,7 @@ struct Delivery {
     measured_until: Duration,
     /// The worker was told to complete the job.
     is_complete: bool,
-    view: watch::Receiver<View>,
+    view: ViewHandle,
     proposer: Proposer,
     clock: Arc<dyn Clock>,
     _open: Arc<()>,
@@ -49,7 +48,7 @@ impl Served {
             consumed: None,
             measured_until: Duration::ZERO,
             is_complete: false,
-            view: self.replica.log.view(),
+            view: self.replica.watch(),
             proposer: self.proposer.clone(),
             clock: self.clock.clone(),
             _open: self.open_meters.clone(),
@@ -127,7 +126,7 @@ impl Delivery {
         };
         let has_ended =
             |view: &View| view.applied.0 >= token && phase(view).is_none_or(|it| it.is_terminal());
-        let Ok(view) = self.view.wait_for(has_ended).await else { return false };
+        let Ok(view) = self.view.until(has_ended).await else { return false };
         // A job that was deleted unseen may have succeeded, and must not count twice.
         let is_uncounted = phase(&view).map_or(!self.is_complete, |it| it != Phase::Succeeded);
         is_uncounted && view.state.features() >= features::CAUSES

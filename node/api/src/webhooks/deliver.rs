@@ -82,7 +82,7 @@ impl Webhooks {
     }
 
     async fn deliver_as_leader(&self, sender: &dyn Sender) {
-        let (clock, mut view) = (&self.clock, self.replica.log.view());
+        let (clock, mut view) = (&self.clock, self.replica.watch());
         let (mut schedule, mut running) = (Schedule::default(), FuturesUnordered::new());
         loop {
             schedule.update(&self.replica.state(), clock.now());
@@ -90,7 +90,7 @@ impl Webhooks {
                 running.push(async move { (lane, attempt, self.attempt(sender, attempt).await) });
             }
             let wait = schedule.next_due().map(|due| clock.sleep(due.saturating_sub(clock.now())));
-            let more = async { view.wait_for(|it| schedule.is_behind(&it.state)).await.is_ok() };
+            let more = async { view.until(|it| schedule.is_behind(&it.state)).await.is_ok() };
             let (lane, attempt, backoff) = tokio::select! {
                 biased;
                 Some(ended) = running.next() => ended,

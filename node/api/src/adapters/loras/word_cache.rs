@@ -57,11 +57,7 @@ impl Adapters {
             let update = |(name, location)| self.update_words(models, name, location, refresh);
             stream::iter(loras.clone()).for_each_concurrent(READS_MAX, update).await;
         };
-        tokio::select! {
-            biased;
-            () = read_all => {}
-            () = self.clock.sleep(WAIT_MAX) => {}
-        }
+        self.clock.timeout(WAIT_MAX, read_all).await;
         let known = cache.known();
         let current = known.iter().filter(|(name, it)| loras.get(*name) == Some(&it.location));
         current.map(|(name, it)| (name.clone(), it.words.clone())).collect()
