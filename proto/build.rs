@@ -1,6 +1,8 @@
 //! Compiles the contracts with protox, so that no `protoc` is needed.
 
+use heck::ToShoutySnakeCase;
 use prost::Message;
+use protox::prost_reflect::prost_types::FileDescriptorSet;
 
 const FILES: &[&str] = &[
     "client/v1/auth.proto",
@@ -35,6 +37,20 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // For gRPC reflection: what the peer tells `grpcurl` of its services.
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
+    std::fs::write(out.join("rpc.rs"), rpc_names(&descriptors))?;
     tonic_prost_build::configure().bytes(".").btree_map(".").compile_fds(descriptors)?;
     Ok(())
+}
+
+/// Generates a constant for the name of each client RPC, such as `GET_JOB`.
+fn rpc_names(descriptors: &FileDescriptorSet) -> String {
+    let files = descriptors.file.iter().filter(|file| file.package() == "atelier.client.v1");
+    let methods = files.flat_map(|file| &file.service).flat_map(|service| &service.method);
+
+    let mut source = String::new();
+    for method in methods {
+        let name = method.name();
+        source += &format!("pub const {}: &str = {name:?};\n", name.to_shouty_snake_case());
+    }
+    source
 }

@@ -23,6 +23,11 @@ pub mod metadata;
 pub mod pieces;
 pub mod worker_token;
 
+/// The names of the client RPCs, which label their metrics on every transport.
+pub mod rpc {
+    include!(concat!(env!("OUT_DIR"), "/rpc.rs"));
+}
+
 /// What clients speak with any peer.
 pub mod client {
     /// First version.

@@ -17,6 +17,7 @@ use atelier_ports::Clock;
 use atelier_ports::archive::{ArchiveError, ArchiveService};
 use atelier_ports::blobs::BlobFault;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::stars::MB;
 use atelier_state::{
     Archive as KeepState, Command, Digest, JobId, LogIndex, Phase, SetArchive, State, Submit,
@@ -70,7 +71,7 @@ impl Archive {
             self.set_archive(context, job, archive).await?;
             Ok(self.job(context, &request.job_id).await.unwrap_or(found))
         };
-        self.requests.measured(context, "KeepJob", operation).await
+        self.requests.measured(context, rpc::KEEP_JOB, operation).await
     }
 
     /// Whether this node accepts jobs to be kept.

@@ -22,6 +22,7 @@ use atelier_metrics::metrics::Metrics;
 use atelier_ports::{Clock, Entropy};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::credentials::{Fingerprint, KEY_RANDOM_BYTES, new_key};
+use atelier_proto::rpc;
 use atelier_state::auth::{
     API_KEYS_MAX, ApiKey, AuthChange, AuthRefusal, KEY_NAME_BYTES_MAX, Role, is_key_name,
 };
@@ -86,7 +87,7 @@ impl Access {
             keys.sort_unstable_by(|a, b| a.name.cmp(&b.name));
             Ok(wire::ListKeysReply { keys, anonymous: policy.anonymous.code().to_owned() })
         };
-        self.requests.measured(context, "ListKeys", read).await
+        self.requests.measured(context, rpc::LIST_KEYS, read).await
     }
 
     /// Generates a key on this node and adds it. Returns its description and the key itself.
@@ -122,7 +123,7 @@ impl Access {
         context: &RequestContext,
         request: wire::CreateKeyRequest,
     ) -> Result<wire::Key, Status> {
-        self.requests.measured(context, "CreateKey", self.store_key(context, request)).await
+        self.requests.measured(context, rpc::CREATE_KEY, self.store_key(context, request)).await
     }
 
     /// Adds an admin key for a caller that knows the cluster token.
@@ -140,7 +141,7 @@ impl Access {
             request.who = "the holder of the token".to_owned();
             self.store_key(context, request).await
         };
-        self.requests.measured(context, "RecoverAdmin", recover).await
+        self.requests.measured(context, rpc::RECOVER_ADMIN, recover).await
     }
 
     /// Revokes a key, and returns what it was. A worker key's workers are removed with it.
@@ -166,7 +167,7 @@ impl Access {
             self.change_auth(context, &state, AuthChange::Revoke(key.id), author).await?;
             Ok(describe(key))
         };
-        self.requests.measured(context, "RevokeKey", remove).await
+        self.requests.measured(context, rpc::REVOKE_KEY, remove).await
     }
 
     async fn store_key(

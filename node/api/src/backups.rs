@@ -9,6 +9,7 @@ use crate::requests::Requests;
 use atelier_ports::Clock;
 use atelier_ports::backups::{BackupService, BucketBackupService, StoredBackup};
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -86,7 +87,7 @@ impl Backups {
         };
         let start = self.replica.recorded(act, (author, RECORD_MAX), start);
         Ok(wire::StartBackupReply {
-            ticket: self.requests.measured(context, "StartBackup", start).await?,
+            ticket: self.requests.measured(context, rpc::START_BACKUP, start).await?,
         })
     }
 
@@ -102,7 +103,7 @@ impl Backups {
             let backup = backups.ok_or_else(unknown)?.wait(ticket).await.map_err(failed)?;
             Ok(wire::WaitBackupReply { backup: backup.map(to_wire) })
         };
-        self.requests.measured(context, "WaitBackup", wait).await
+        self.requests.measured(context, rpc::WAIT_BACKUP, wait).await
     }
 
     /// Lists the backups in object storage, or in this node's directory.
@@ -120,7 +121,7 @@ impl Backups {
             let backups = listed.map_err(failed)?.into_iter().map(to_wire).collect();
             Ok(wire::ListBackupsReply { configured: true, backups })
         };
-        self.requests.measured(context, "ListBackups", list).await
+        self.requests.measured(context, rpc::LIST_BACKUPS, list).await
     }
 
     /// Backs up the cluster on this node.
@@ -149,7 +150,7 @@ impl Backups {
                 missing: made.missing as u64,
             })
         };
-        self.requests.measured(context, "BackUp", operation).await
+        self.requests.measured(context, rpc::BACK_UP, operation).await
     }
 }
 

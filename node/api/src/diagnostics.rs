@@ -38,6 +38,7 @@ use atelier_ports::mount::Mount;
 use atelier_ports::{Clock, Purpose, RaftStatus, tasks};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1 as peer_wire;
+use atelier_proto::rpc;
 use atelier_state::{NodeId, State};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -146,7 +147,7 @@ impl Diagnostics {
             }
             self.relay_examination(NodeId(node)).await
         };
-        self.requests.measured(context, "Examine", operation).await
+        self.requests.measured(context, rpc::EXAMINE, operation).await
     }
 
     /// Examines this node, or joins the examination that is running.

@@ -9,6 +9,7 @@ mod jobs;
 mod models;
 mod pools;
 mod regions;
+mod rows;
 
 use crate::limits::guarded_body::kept;
 use crate::members::Roster;
@@ -18,8 +19,9 @@ use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;
 use atelier_proto::metadata::{STALE, WITHOUT_WORKERS};
 use atelier_state::CancelCause;
-use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryFutureExt};
+use rows::rpcs;
 use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -31,6 +33,53 @@ impl Atelier for Gateway {
     type WatchStream = JobEvents;
     type AwaitStream = BoxStream<'static, Result<wire::AwaitReply, Status>>;
     type GetArtifactStream = BoxStream<'static, Result<wire::ArtifactChunk, Status>>;
+
+    rpcs! { |self, context, request|
+        get_job(GetJobRequest) -> Job =
+            self.jobs.read_job(context, &request.job_id);
+        list_jobs(ListJobsRequest) -> ListJobsReply =
+            self.jobs.read_jobs(context, request);
+        cancel_job(CancelJobRequest) -> Job =
+            self.jobs.cancel(context, &request.job_id, CancelCause::Requested);
+        add_member(AddMemberRequest) -> Member =
+            self.members.add_member(context, request);
+        promote_member(PromoteMemberRequest) -> Member =
+            self.members.promote_member(context, request);
+        remove_member(RemoveMemberRequest) -> RemoveMemberReply =
+            self.members.remove_member(context, request).map_ok(|()| wire::RemoveMemberReply {});
+        submit_batch(SubmitBatchRequest) -> SubmitBatchReply =
+            self.submissions.submit_batch(context, request);
+        retry_job(RetryJobRequest) -> SubmitReply =
+            self.submissions.retry(context, &request.job_id);
+        keep_job(KeepJobRequest) -> Job =
+            self.archive.set_keep(context, &request);
+        purge_jobs(PurgeJobsRequest) -> PurgeJobsReply =
+            self.jobs.purge_jobs(context, request);
+        queue_stats(QueueStatsRequest) -> QueueStatsReply =
+            self.jobs.read_queue(context);
+        get_settings(GetSettingsRequest) -> SettingsReply =
+            self.settings.read_settings(context);
+        settings_history(SettingsHistoryRequest) -> SettingsHistoryReply =
+            self.settings.read_settings_history(context);
+        demote_member(DemoteMemberRequest) -> Member =
+            self.members.demote_member(context, request);
+        replace_member(ReplaceMemberRequest) -> Member =
+            self.members.replace_member(context, request);
+        transfer_leader(TransferLeaderRequest) -> TransferLeaderReply =
+            self.members.transfer_leadership(context, request.node, None);
+        take_snapshot(TakeSnapshotRequest) -> TakeSnapshotReply =
+            self.members.take_snapshot(context);
+        back_up(BackUpRequest) -> BackUpReply =
+            self.backups.back_up(context);
+        place_mark(PlaceMarkRequest) -> PlaceMarkReply =
+            self.members.place_mark(context);
+        digest_at(DigestAtRequest) -> DigestAtReply =
+            self.members.digest_at(context, request.log_index);
+        trail(TrailRequest) -> TrailReply =
+            self.settings.read_audit_log(context, request.limit);
+        examine(ExamineRequest) -> ExamineReply =
+            self.diagnostics.examine(context, request);
+    }
 
     async fn submit(
         &self,
@@ -59,34 +108,6 @@ impl Atelier for Gateway {
     ) -> Result<Response<Self::AwaitStream>, Status> {
         let context = self.context_of(&request);
         self.jobs.await_jobs(&context, request.into_inner().boxed()).await.map(Response::new)
-    }
-
-    async fn get_job(
-        &self,
-        request: Request<wire::GetJobRequest>,
-    ) -> Result<Response<wire::Job>, Status> {
-        self.jobs
-            .read_job(&self.context_of(&request), &request.get_ref().job_id)
-            .await
-            .map(Response::new)
-    }
-
-    async fn list_jobs(
-        &self,
-        request: Request<wire::ListJobsRequest>,
-    ) -> Result<Response<wire::ListJobsReply>, Status> {
-        Ok(self
-            .respond(self.jobs.read_jobs(&self.context_of(&request), request.into_inner()).await?))
-    }
-
-    async fn cancel_job(
-        &self,
-        request: Request<wire::CancelJobRequest>,
-    ) -> Result<Response<wire::Job>, Status> {
-        self.jobs
-            .cancel(&self.context_of(&request), &request.get_ref().job_id, CancelCause::Requested)
-            .await
-            .map(Response::new)
     }
 
     async fn get_artifact(
@@ -127,88 +148,6 @@ impl Atelier for Gateway {
             .map(Response::new)
     }
 
-    async fn add_member(
-        &self,
-        request: Request<wire::AddMemberRequest>,
-    ) -> Result<Response<wire::Member>, Status> {
-        self.members
-            .add_member(&self.context_of(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn promote_member(
-        &self,
-        request: Request<wire::PromoteMemberRequest>,
-    ) -> Result<Response<wire::Member>, Status> {
-        self.members
-            .promote_member(&self.context_of(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn remove_member(
-        &self,
-        request: Request<wire::RemoveMemberRequest>,
-    ) -> Result<Response<wire::RemoveMemberReply>, Status> {
-        self.members.remove_member(&self.context_of(&request), request.into_inner()).await?;
-        Ok(Response::new(wire::RemoveMemberReply {}))
-    }
-
-    async fn submit_batch(
-        &self,
-        request: Request<wire::SubmitBatchRequest>,
-    ) -> Result<Response<wire::SubmitBatchReply>, Status> {
-        self.submissions
-            .submit_batch(&self.context_of(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn retry_job(
-        &self,
-        request: Request<wire::RetryJobRequest>,
-    ) -> Result<Response<wire::SubmitReply>, Status> {
-        self.submissions
-            .retry(&self.context_of(&request), &request.get_ref().job_id)
-            .await
-            .map(Response::new)
-    }
-
-    async fn keep_job(
-        &self,
-        request: Request<wire::KeepJobRequest>,
-    ) -> Result<Response<wire::Job>, Status> {
-        self.archive
-            .set_keep(&self.context_of(&request), request.get_ref())
-            .await
-            .map(Response::new)
-    }
-
-    async fn purge_jobs(
-        &self,
-        request: Request<wire::PurgeJobsRequest>,
-    ) -> Result<Response<wire::PurgeJobsReply>, Status> {
-        self.jobs
-            .purge_jobs(&self.context_of(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn queue_stats(
-        &self,
-        request: Request<wire::QueueStatsRequest>,
-    ) -> Result<Response<wire::QueueStatsReply>, Status> {
-        self.jobs.read_queue(&self.context_of(&request)).await.map(Response::new)
-    }
-
-    async fn get_settings(
-        &self,
-        request: Request<wire::GetSettingsRequest>,
-    ) -> Result<Response<wire::SettingsReply>, Status> {
-        self.settings.read_settings(&self.context_of(&request)).await.map(Response::new)
-    }
-
     async fn set_settings(
         &self,
         request: Request<wire::SetSettingsRequest>,
@@ -221,33 +160,6 @@ impl Atelier for Gateway {
         self.settings.change_settings(&context, request.into_inner()).await.map(Response::new)
     }
 
-    async fn settings_history(
-        &self,
-        request: Request<wire::SettingsHistoryRequest>,
-    ) -> Result<Response<wire::SettingsHistoryReply>, Status> {
-        Ok(self.respond(self.settings.read_settings_history(&self.context_of(&request)).await?))
-    }
-
-    async fn demote_member(
-        &self,
-        request: Request<wire::DemoteMemberRequest>,
-    ) -> Result<Response<wire::Member>, Status> {
-        self.members
-            .demote_member(&self.context_of(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn replace_member(
-        &self,
-        request: Request<wire::ReplaceMemberRequest>,
-    ) -> Result<Response<wire::Member>, Status> {
-        self.members
-            .replace_member(&self.context_of(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
     async fn set_member(
         &self,
         request: Request<wire::SetMemberRequest>,
@@ -257,68 +169,6 @@ impl Atelier for Gateway {
             context.require(Permission::Admin)?;
         }
         self.members.change_member(&context, request).await.map(Response::new)
-    }
-
-    async fn transfer_leader(
-        &self,
-        request: Request<wire::TransferLeaderRequest>,
-    ) -> Result<Response<wire::TransferLeaderReply>, Status> {
-        self.members
-            .transfer_leadership(&self.context_of(&request), request.get_ref().node, None)
-            .await
-            .map(Response::new)
-    }
-
-    async fn take_snapshot(
-        &self,
-        request: Request<wire::TakeSnapshotRequest>,
-    ) -> Result<Response<wire::TakeSnapshotReply>, Status> {
-        self.members.take_snapshot(&self.context_of(&request)).await.map(Response::new)
-    }
-
-    async fn back_up(
-        &self,
-        request: Request<wire::BackUpRequest>,
-    ) -> Result<Response<wire::BackUpReply>, Status> {
-        self.backups.back_up(&self.context_of(&request)).await.map(Response::new)
-    }
-
-    async fn place_mark(
-        &self,
-        request: Request<wire::PlaceMarkRequest>,
-    ) -> Result<Response<wire::PlaceMarkReply>, Status> {
-        self.members.place_mark(&self.context_of(&request)).await.map(Response::new)
-    }
-
-    async fn digest_at(
-        &self,
-        request: Request<wire::DigestAtRequest>,
-    ) -> Result<Response<wire::DigestAtReply>, Status> {
-        self.members
-            .digest_at(&self.context_of(&request), request.get_ref().log_index)
-            .await
-            .map(Response::new)
-    }
-
-    async fn trail(
-        &self,
-        request: Request<wire::TrailRequest>,
-    ) -> Result<Response<wire::TrailReply>, Status> {
-        Ok(self.respond(
-            self.settings
-                .read_audit_log(&self.context_of(&request), request.get_ref().limit)
-                .await?,
-        ))
-    }
-
-    async fn examine(
-        &self,
-        request: Request<wire::ExamineRequest>,
-    ) -> Result<Response<wire::ExamineReply>, Status> {
-        self.diagnostics
-            .examine(&self.context_of(&request), *request.get_ref())
-            .await
-            .map(Response::new)
     }
 }
 

@@ -23,6 +23,7 @@ use atelier_artifacts::{ARTIFACT_BYTES_MAX, Artifacts};
 use atelier_imaging::{self as imaging, INPUT_PIXELS_MAX, INPUT_SIDE_MAX, INPUT_SIDE_MIN, label};
 use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::Digest;
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
@@ -148,7 +149,7 @@ impl Inputs {
             let _turn = self.requests.turn().await?;
             Ok(self.put_picture(context, bytes, true).await?.0)
         };
-        self.requests.measured(context, "PutArtifact", operation).await
+        self.requests.measured(context, rpc::PUT_ARTIFACT, operation).await
     }
 
     /// Joins the chunks of an upload, and drops their stream so that nobody gives way for it.

@@ -11,6 +11,7 @@ use atelier_auth::Permission;
 use atelier_health::copies;
 use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::{NodeId, features};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -83,7 +84,7 @@ impl Inventory {
             self.replica.catch_up_briefly().await;
             self.inventory(request, context.deadline).await
         };
-        self.requests.measured(context, "GetInventory", operation).await
+        self.requests.measured(context, rpc::GET_INVENTORY, operation).await
     }
 
     /// Returns the findings about copies for a caller that polls; the last ones while busy.

@@ -30,6 +30,7 @@ use atelier_cluster::progress::ProgressFollower;
 use atelier_cluster::waiters::AwaitedJobs;
 use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::lists::PhaseKind;
 use atelier_state::{CancelCause, Digest, JobId, LogIndex};
 use futures_util::StreamExt;
@@ -80,7 +81,7 @@ impl Jobs {
         requests: BoxStream<'static, Result<wire::AwaitRequest, Status>>,
     ) -> Result<BoxStream<'static, Result<wire::AwaitReply, Status>>, Status> {
         let operation = async { Ok(self.waits(context, requests).answers().boxed()) };
-        self.requests.measured(context, "Await", operation).await
+        self.requests.measured(context, rpc::AWAIT, operation).await
     }
 
     /// Reads a job.
@@ -89,7 +90,7 @@ impl Jobs {
             self.replica.freshen(context).await?;
             self.archive.job(context, id).await
         };
-        self.requests.measured(context, "GetJob", operation).await
+        self.requests.measured(context, rpc::GET_JOB, operation).await
     }
 
     /// Reads a job from this node's state as a step of another request; it is not counted in the metrics.
@@ -212,7 +213,7 @@ impl Jobs {
             };
             Ok(watch.events().boxed())
         };
-        self.requests.measured(context, "Watch", operation).await
+        self.requests.measured(context, rpc::WATCH, operation).await
     }
 
     /// Waits for the jobs that a stream names.

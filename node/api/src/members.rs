@@ -15,6 +15,7 @@ use atelier_ports::maintenance::Upkeep;
 use atelier_ports::members::Change;
 use atelier_ports::{Clock, RaftStatus};
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::{
     AllocateNode, Author, Command, Node, NodeId, RemoveNode, Reply, State, features,
 };
@@ -82,7 +83,7 @@ impl Members {
             }
             Ok(wire::ListMembersReply { members })
         };
-        self.requests.measured(context, "ListMembers", operation).await
+        self.requests.measured(context, rpc::LIST_MEMBERS, operation).await
     }
 
     /// Adds a learner.
@@ -95,7 +96,7 @@ impl Members {
         self.requests
             .measured(
                 context,
-                "AddMember",
+                rpc::ADD_MEMBER,
                 self.add_new_member(&request.address, author, context.deadline),
             )
             .await
@@ -246,7 +247,7 @@ impl Members {
             tracing::info!(node = node.0, "learner promoted");
             self.member_once(node, |status| status.voters.contains(&node)).await
         };
-        self.requests.measured(context, "PromoteMember", operation).await
+        self.requests.measured(context, rpc::PROMOTE_MEMBER, operation).await
     }
 
     /// Removes a member.
@@ -284,7 +285,7 @@ impl Members {
             tracing::info!(node = node.0, "member removed");
             Ok(())
         };
-        self.requests.measured(context, "RemoveMember", operation).await
+        self.requests.measured(context, rpc::REMOVE_MEMBER, operation).await
     }
 
     /// Refuses to give an ephemeral worker a part in Raft.

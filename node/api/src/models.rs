@@ -25,6 +25,7 @@ use atelier_engine::text_to_image::{Fault, ParametersError, blob_from_wire};
 use atelier_ports::model_store::ModelStore;
 use atelier_ports::{Clock, Entropy};
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::limits::NAME_BYTES_MAX;
 use atelier_state::registry::{Manifest, Registry, RegistryChange, RegistryRefusal, Version};
 use atelier_state::{Author, ChangeRegistry, Command, NodeId, State, features};
@@ -88,7 +89,7 @@ impl Models {
             }
             Ok(reply)
         };
-        self.requests.measured(context, "GetModels", operation).await
+        self.requests.measured(context, rpc::GET_MODELS, operation).await
     }
 
     /// Names and pins the version that the nodes have.
@@ -109,7 +110,7 @@ impl Models {
             .await?;
             Ok(self.models_reply(&alive).await)
         };
-        self.requests.measured(context, "AdoptModel", operation).await
+        self.requests.measured(context, rpc::ADOPT_MODEL, operation).await
     }
 
     /// Registers a version whose files were uploaded to this node.
@@ -142,7 +143,7 @@ impl Models {
             .await?;
             Ok(self.models_reply(&alive).await)
         };
-        self.requests.measured(context, "AddModel", operation).await
+        self.requests.measured(context, rpc::ADD_MODEL, operation).await
     }
 
     /// Unregisters a version that is not in use.
@@ -164,7 +165,7 @@ impl Models {
             .await?;
             Ok(self.models_reply(&alive).await)
         };
-        self.requests.measured(context, "RemoveModel", operation).await
+        self.requests.measured(context, rpc::REMOVE_MODEL, operation).await
     }
 
     /// Catches up with the leader, checks the feature level, and returns the live nodes.

@@ -16,6 +16,7 @@ use crate::{Listed, RequestContext, beside, convert};
 use atelier_auth::Authenticator;
 use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::pools::{PoolChange, PoolRefusal, Protocol};
 use atelier_state::{Command, State, features, validate};
 use std::sync::Arc;
@@ -73,7 +74,7 @@ impl Pools {
             let pools = beside(move || convert::pools(&state, identity.confined_to())).await?;
             Ok(wire::ListPoolsReply { pools })
         };
-        self.requests.listed(context, "ListPools", read).await
+        self.requests.listed(context, rpc::LIST_POOLS, read).await
     }
 
     /// Creates a pool, so that jobs can wait for its first worker. A repeat is harmless.
@@ -97,7 +98,7 @@ impl Pools {
             let pool = convert::pool(&self.replica.state(), &name, None);
             pool.ok_or_else(|| refused_by_pool(PoolRefusal::Unknown, &name, ""))
         };
-        self.requests.measured(context, "AddPool", create).await
+        self.requests.measured(context, rpc::ADD_POOL, create).await
     }
 
     /// Removes a pool, and returns what it was. Its finished jobs and its settings stay.
@@ -118,7 +119,7 @@ impl Pools {
             self.change_pools(context, change).await?;
             Ok(pool)
         };
-        self.requests.measured(context, "RemovePool", delete).await
+        self.requests.measured(context, rpc::REMOVE_POOL, delete).await
     }
 
     /// Returns the ComfyUI pool that is named, or the default one for an empty name. It asks the

@@ -12,6 +12,7 @@ use crate::replica::{Replica, level_needed};
 use crate::requests::Requests;
 use atelier_cluster::leader::failover::region_fault;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::regions::{Drill, RegionsChange, SwitchCause};
 use atelier_state::{Author, ChangeRegions, Command, NodeId, State, features};
 use std::collections::BTreeSet;
@@ -45,7 +46,7 @@ impl Regions {
                 tokio::join!(self.replica.presumed_alive(), self.replica.catch_up_briefly());
             Ok(reply::of(&self.replica.state(), &self.replica.raft_status(), &alive))
         };
-        self.requests.measured(context, "GetRegions", operation).await
+        self.requests.measured(context, rpc::GET_REGIONS, operation).await
     }
 
     /// Makes a healthy region primary and active, or turns the preference off.
@@ -66,7 +67,7 @@ impl Regions {
                 Ok(RegionsChange::SetPrimary(region))
             },
         );
-        self.requests.measured(context, "SetPrimaryRegion", change).await
+        self.requests.measured(context, rpc::SET_PRIMARY_REGION, change).await
     }
 
     /// Makes a region active; the primary if the request names none.
@@ -86,7 +87,7 @@ impl Regions {
                 check_target(state, alive, &region, force, errors::region_force_hint)?;
                 Ok(RegionsChange::Switch(region, SwitchCause::Requested))
             });
-        self.requests.measured(context, "SwitchRegion", change).await
+        self.requests.measured(context, rpc::SWITCH_REGION, change).await
     }
 
     /// Records the result of a drill, at this node's time.
@@ -105,7 +106,7 @@ impl Regions {
                     at_ms: author.at_ms,
                 }))
             });
-        self.requests.measured(context, "RecordDrill", change).await
+        self.requests.measured(context, rpc::RECORD_DRILL, change).await
     }
 
     /// Proposes the change that `decide` derives from the newest state and the live nodes.

@@ -71,7 +71,8 @@ impl Requests {
         })
     }
 
-    /// Runs an operation, and records its duration and outcome under the label `api`.
+    /// Runs an operation, and records its duration and outcome under the label `api`: the name of
+    /// its [RPC](atelier_proto::rpc), unless only HTTP has the operation.
     pub(crate) async fn measured<T>(
         &self,
         context: &RequestContext,

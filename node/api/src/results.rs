@@ -16,6 +16,7 @@ use crate::{RequestContext, convert};
 use atelier_artifacts::{Artifacts, FetchError};
 use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::Job;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -62,7 +63,7 @@ impl Results {
             response_budget::fit(&mut share, bytes.len() as u64);
             Ok(self.chunks(bytes, share).boxed())
         };
-        self.requests.measured(context, "GetArtifact", operation).await
+        self.requests.measured(context, rpc::GET_ARTIFACT, operation).await
     }
 
     /// Reads a whole artifact. The transport reserves the response budget and records the metrics.

@@ -15,6 +15,7 @@ use atelier_ports::view::View;
 use atelier_ports::{Clock, Entropy};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::{RelayAttach, RelayTicket};
+use atelier_proto::rpc;
 use atelier_state::limits::PRIORITY_DEFAULT;
 use atelier_state::{Command, FencingToken, JobId, LogIndex, Submit, features};
 use futures_util::FutureExt;
@@ -177,7 +178,7 @@ impl Served {
                 let job = served.admission.intake(&context).admit(submit, None).await?;
                 served.admission.propose(&context, job, begun).await
             };
-            let submitted = served.requests.measured(&context, "Submit", operation).await;
+            let submitted = served.requests.measured(&context, rpc::SUBMIT, operation).await;
             served.admission.count(submitted.as_ref());
             let accepted = LogIndex(submitted?.log_index);
 

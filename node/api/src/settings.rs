@@ -12,6 +12,7 @@ use crate::{CATCH_UP_MAX, Listed, RequestContext};
 use atelier_cluster::proposer::Proposer;
 use atelier_ports::view::View;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::settings::{SettingChange, WEBHOOKS_ALLOW, level_of};
 use atelier_state::{Command, Refusal, Reply, SetSettings, features};
 use std::sync::Arc;
@@ -61,7 +62,7 @@ impl Settings {
             self.replica.freshen(context).await?;
             Ok(self.current_settings().await)
         };
-        self.requests.measured(context, "GetSettings", operation).await
+        self.requests.measured(context, rpc::GET_SETTINGS, operation).await
     }
 
     /// Lists the changes of the settings, newest first.
@@ -70,7 +71,7 @@ impl Settings {
         context: &RequestContext,
     ) -> Result<Listed<wire::SettingsHistoryReply>, Status> {
         let operation = async { Ok(convert::settings_history(&self.replica.state())) };
-        self.requests.listed(context, "SettingsHistory", operation).await
+        self.requests.listed(context, rpc::SETTINGS_HISTORY, operation).await
     }
 
     /// Lists the audit log, newest first; a limit of 0 means all of it.
@@ -80,7 +81,7 @@ impl Settings {
         limit: u32,
     ) -> Result<Listed<wire::TrailReply>, Status> {
         let operation = async { Ok(convert::trail(&self.replica.state(), limit)) };
-        self.requests.listed(context, "Trail", operation).await
+        self.requests.listed(context, rpc::TRAIL, operation).await
     }
 
     async fn current_settings(&self) -> wire::SettingsReply {
@@ -144,7 +145,7 @@ impl Settings {
             }
             Err(errors::settings_contended().status(Code::FailedPrecondition))
         };
-        self.requests.measured(context, "SetSettings", operation).await
+        self.requests.measured(context, rpc::SET_SETTINGS, operation).await
     }
 
     /// Refuses a change that the cluster cannot make yet.

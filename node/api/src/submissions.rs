@@ -13,6 +13,7 @@ use crate::resolver::Resolver;
 use crate::results::Results;
 use crate::{GenerateRequest, RequestContext, convert};
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 use tonic::Status;
@@ -68,7 +69,7 @@ impl Submissions {
         };
 
         // Boxed, because each caller that nests this large future multiplies it on the stack.
-        let outcome = self.requests.measured(context, "Submit", Box::pin(operation)).await;
+        let outcome = self.requests.measured(context, rpc::SUBMIT, Box::pin(operation)).await;
         self.admission.count(outcome.as_ref());
         outcome
     }
@@ -105,7 +106,7 @@ impl Submissions {
             }
             Ok(wire::SubmitBatchReply { outcomes })
         };
-        self.requests.measured(context, "SubmitBatch", operation).await
+        self.requests.measured(context, rpc::SUBMIT_BATCH, operation).await
     }
 
     /// Resolves and admits a job. The jobs that share `caught_up` ask the leader at most once.

@@ -11,6 +11,7 @@ use atelier_auth::Authenticator;
 use atelier_cluster::status::scaling;
 use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::features;
 use atelier_state::pools::PoolRefusal;
 use atelier_state::usage::{DAY_MS, Totals};
@@ -44,7 +45,7 @@ impl Usage {
 
     /// Returns the scaling signal from this node's state, which is stale without a leader.
     pub async fn read_scaling(&self, context: &RequestContext) -> Result<wire::Scaling, Status> {
-        self.requests.measured(context, "GetScaling", self.scaling_of(None)).await
+        self.requests.measured(context, rpc::GET_SCALING, self.scaling_of(None)).await
     }
 
     /// As [`Usage::read_scaling`], for a pool. The transport records the metrics.
@@ -98,7 +99,7 @@ impl Usage {
             let rows = beside(move || rows(state.usage(), days, tenant.as_deref(), request.daily));
             Ok(wire::GetUsageReply { since, until, rows: rows.await? })
         };
-        self.requests.listed(context, "GetUsage", read).await
+        self.requests.listed(context, rpc::GET_USAGE, read).await
     }
 }
 

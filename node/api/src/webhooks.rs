@@ -15,6 +15,7 @@ use atelier_cluster::proposer::Proposer;
 use atelier_metrics::metrics::Metrics;
 use atelier_ports::{Clock, Entropy};
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::webhooks::{Delivery, SetDelivery, Target};
 use atelier_state::{Command, Job, State, features};
 use std::sync::Arc;
@@ -71,7 +72,7 @@ impl Webhooks {
             let secret = self.webhook_signer()?.secret(tenant);
             Ok(wire::WebhookSecret { tenant: tenant.to_owned(), secret })
         };
-        self.requests.measured(context, "GetWebhookSecret", operation).await
+        self.requests.measured(context, rpc::GET_WEBHOOK_SECRET, operation).await
     }
 
     /// Delivers a finished job's webhook again. A pending one is attempted at once.
@@ -99,7 +100,7 @@ impl Webhooks {
             self.replica.propose(Command::SetDelivery(set), context.deadline, &what).await?;
             Ok(job)
         };
-        self.requests.measured(context, "RedeliverWebhook", operation).await
+        self.requests.measured(context, rpc::REDELIVER_WEBHOOK, operation).await
     }
 
     pub(crate) fn check_can_deliver(&self) -> Result<(), Status> {

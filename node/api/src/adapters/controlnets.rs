@@ -14,6 +14,7 @@ use atelier_engine::model_files::loras::resolve;
 use atelier_engine::text_to_image::{blob_from_wire, blob_to_wire};
 use atelier_prompt::options;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::registry::{Blob, LoraFiles, RegistryChange};
 use atelier_state::{Command, State, features, validate};
 use tonic::{Code, Status};
@@ -31,7 +32,7 @@ impl Adapters {
             self.replica.catch_up_briefly().await;
             Ok(self.controlnets())
         };
-        self.requests.measured(context, "ListControlNets", operation).await
+        self.requests.measured(context, rpc::LIST_CONTROL_NETS, operation).await
     }
 
     /// Lists the ControlNets of this node's view.
@@ -70,7 +71,7 @@ impl Adapters {
                 .await?;
             Ok(self.controlnets())
         };
-        self.requests.measured(context, "AddControlNet", operation).await
+        self.requests.measured(context, rpc::ADD_CONTROL_NET, operation).await
     }
 
     /// Unregisters a ControlNet. Jobs that were accepted with it keep it.
@@ -92,7 +93,7 @@ impl Adapters {
                 .await?;
             Ok(self.controlnets())
         };
-        self.requests.measured(context, "RemoveControlNet", operation).await
+        self.requests.measured(context, rpc::REMOVE_CONTROL_NET, operation).await
     }
 
     /// Sets the files of a job's ControlNets, replacing any that the client sent.

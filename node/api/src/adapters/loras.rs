@@ -20,6 +20,7 @@ use atelier_artifacts::models::LoraLocation;
 use atelier_engine::text_to_image::lora_files_from_wire;
 use atelier_ports::model_store::ModelStore;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::registry::{LoraFiles, RegistryChange, StorageFaultKind};
 use atelier_state::{Command, NodeId, State, validate};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +55,7 @@ impl Adapters {
                 tokio::join!(self.library(refresh), self.replica.catch_up_briefly());
             Ok(self.loras_reply(library, refresh).await)
         };
-        self.requests.measured(context, "ListLoras", operation).await
+        self.requests.measured(context, rpc::LIST_LORAS, operation).await
     }
 
     /// Whether a LoRA is registered with a file other than the one that a BLAKE3 digest names.
@@ -77,7 +78,7 @@ impl Adapters {
     ) -> Result<wire::ListLorasReply, Status> {
         let adding = Adding { replace: true, copy_attempts: 1 };
         self.requests
-            .measured(context, "AddLora", self.add_lora_files(context, request, adding))
+            .measured(context, rpc::ADD_LORA, self.add_lora_files(context, request, adding))
             .await
     }
 
@@ -128,7 +129,7 @@ impl Adapters {
                 .await?;
             Ok(self.loras_reply(self.library(false).await, false).await)
         };
-        self.requests.measured(context, "RemoveLora", operation).await
+        self.requests.measured(context, rpc::REMOVE_LORA, operation).await
     }
 
     /// Refuses files that are too large, are not on this node, or are not a LoRA that a job can use.

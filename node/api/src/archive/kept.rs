@@ -6,6 +6,7 @@ use crate::{RequestContext, beside, visible_job};
 use atelier_auth::{Identity, Permission};
 use atelier_ports::archive::ArchivePage;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::{Job, JobId, State};
 use std::cmp::Reverse;
@@ -78,7 +79,7 @@ impl Archive {
             }
             Ok(merge(&state, identity, &retained, &archived, limit))
         };
-        self.requests.measured(context, "ListKeptJobs", operation).await
+        self.requests.measured(context, rpc::LIST_KEPT_JOBS, operation).await
     }
 }
 

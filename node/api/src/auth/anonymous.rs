@@ -7,6 +7,7 @@ use crate::messages::{Message, errors};
 use crate::models::excerpt;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::{AnonymousUse, InspectReply, InspectRequest};
+use atelier_proto::rpc;
 use atelier_state::auth::{Anonymous, AuthChange, Role};
 use atelier_state::{NodeId, State, features};
 use futures_util::future::join_all;
@@ -49,7 +50,7 @@ impl Access {
                 obstacles: obstacles.iter().map(Message::to_string).collect(),
             })
         };
-        self.requests.measured(context, "SetAnonymous", change).await
+        self.requests.measured(context, rpc::SET_ANONYMOUS, change).await
     }
 
     /// Returns this node's response to `Inspect`.

@@ -8,6 +8,7 @@ use crate::replica::level_needed;
 use atelier_ports::RaftStatus;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::credentials::KEY_RANDOM_BYTES;
+use atelier_proto::rpc;
 use atelier_proto::worker_token::WorkerToken;
 use atelier_state::fleet::{FleetChange, WorkerKey};
 use atelier_state::{Command, State, features, validate};
@@ -54,7 +55,7 @@ impl Access {
                 needs_client_certificate: tls.is_some_and(|tls| tls.needs_client_certificate()),
             })
         };
-        self.requests.measured(context, "GetWorkerAccess", operation).await
+        self.requests.measured(context, rpc::GET_WORKER_ACCESS, operation).await
     }
 
     pub(super) async fn store_worker_key(

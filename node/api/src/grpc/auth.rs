@@ -1,5 +1,6 @@
 //! The gRPC services `atelier.client.v1.Auth` and `atelier.peer.v1.Credentials`.
 
+use super::rows::rpcs;
 use crate::{CATCH_UP_MAX, Gateway, WORKER_ROLE};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::auth_server::Auth;
@@ -11,6 +12,15 @@ use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
 impl Auth for Gateway {
+    rpcs! { |self, context, request|
+        create_key(CreateKeyRequest) -> Key =
+            self.access.add_key(context, request);
+        revoke_key(RevokeKeyRequest) -> Key =
+            self.access.remove_key(context, request);
+        set_anonymous(SetAnonymousRequest) -> SetAnonymousReply =
+            self.access.change_anonymous(context, request);
+    }
+
     async fn who_am_i(
         &self,
         request: Request<wire::WhoAmIRequest>,
@@ -27,36 +37,6 @@ impl Auth for Gateway {
             reply.keys.retain(|key| key.role != WORKER_ROLE);
         }
         Ok(Response::new(reply))
-    }
-
-    async fn create_key(
-        &self,
-        request: Request<wire::CreateKeyRequest>,
-    ) -> Result<Response<wire::Key>, Status> {
-        self.access
-            .add_key(&self.context_of(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn revoke_key(
-        &self,
-        request: Request<wire::RevokeKeyRequest>,
-    ) -> Result<Response<wire::Key>, Status> {
-        self.access
-            .remove_key(&self.context_of(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn set_anonymous(
-        &self,
-        request: Request<wire::SetAnonymousRequest>,
-    ) -> Result<Response<wire::SetAnonymousReply>, Status> {
-        self.access
-            .change_anonymous(&self.context_of(&request), request.into_inner())
-            .await
-            .map(Response::new)
     }
 
     async fn recover_admin(

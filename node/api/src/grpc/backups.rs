@@ -1,39 +1,16 @@
 //! The gRPC service `atelier.client.v1.Backups`: translates each request to an operation.
 
+use super::rows::rpcs;
 use crate::Gateway;
-use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::backups_server::Backups;
-use tonic::{Request, Response, Status};
 
-#[tonic::async_trait]
 impl Backups for Gateway {
-    async fn start_backup(
-        &self,
-        request: Request<wire::StartBackupRequest>,
-    ) -> Result<Response<wire::StartBackupReply>, Status> {
-        self.backups
-            .queue_backup(&self.context_of(&request), request.get_ref().full)
-            .await
-            .map(Response::new)
-    }
-
-    async fn wait_backup(
-        &self,
-        request: Request<wire::WaitBackupRequest>,
-    ) -> Result<Response<wire::WaitBackupReply>, Status> {
-        self.backups
-            .await_backup(&self.context_of(&request), request.get_ref().ticket)
-            .await
-            .map(Response::new)
-    }
-
-    async fn list_backups(
-        &self,
-        request: Request<wire::ListBackupsRequest>,
-    ) -> Result<Response<wire::ListBackupsReply>, Status> {
-        self.backups
-            .read_backups(&self.context_of(&request), request.get_ref().storage)
-            .await
-            .map(Response::new)
+    rpcs! { |self, context, request|
+        start_backup(StartBackupRequest) -> StartBackupReply =
+            self.backups.queue_backup(context, request.full);
+        wait_backup(WaitBackupRequest) -> WaitBackupReply =
+            self.backups.await_backup(context, request.ticket);
+        list_backups(ListBackupsRequest) -> ListBackupsReply =
+            self.backups.read_backups(context, request.storage);
     }
 }

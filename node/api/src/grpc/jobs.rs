@@ -1,5 +1,6 @@
 //! The gRPC service `atelier.client.v1.Jobs`: translates each request to an operation.
 
+use super::rows::rpcs;
 use crate::{Gateway, JobFilter, Listed};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::jobs_server::Jobs;
@@ -9,6 +10,13 @@ use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
 impl Jobs for Gateway {
+    rpcs! { |self, context, request|
+        get_webhook_secret(GetWebhookSecretRequest) -> WebhookSecret =
+            self.webhooks.webhook_secret(context, &request.tenant);
+        redeliver_webhook(RedeliverWebhookRequest) -> Job =
+            self.webhooks.redeliver(context, &request.job_id);
+    }
+
     async fn search_jobs(
         &self,
         request: Request<wire::SearchJobsRequest>,
@@ -35,22 +43,6 @@ impl Jobs for Gateway {
         };
         let share = context.run(self.requests.room_for(list.encoded_len() as u64)).await?;
         Ok(self.respond(Listed { list, share }))
-    }
-
-    async fn get_webhook_secret(
-        &self,
-        request: Request<wire::GetWebhookSecretRequest>,
-    ) -> Result<Response<wire::WebhookSecret>, Status> {
-        let context = self.context_of(&request);
-        self.webhooks.webhook_secret(&context, &request.get_ref().tenant).await.map(Response::new)
-    }
-
-    async fn redeliver_webhook(
-        &self,
-        request: Request<wire::RedeliverWebhookRequest>,
-    ) -> Result<Response<wire::Job>, Status> {
-        let context = self.context_of(&request);
-        self.webhooks.redeliver(&context, &request.get_ref().job_id).await.map(Response::new)
     }
 
     async fn delete_jobs(

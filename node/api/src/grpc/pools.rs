@@ -1,35 +1,22 @@
 //! The gRPC service `atelier.client.v1.Pools`: translates each request to an operation.
 
+use super::rows::rpcs;
 use crate::Gateway;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::pools_server::Pools;
+use atelier_proto::rpc;
+use futures_util::TryFutureExt;
 use tonic::{Request, Response, Status, Streaming};
 
 #[tonic::async_trait]
 impl Pools for Gateway {
-    async fn list_pools(
-        &self,
-        request: Request<wire::ListPoolsRequest>,
-    ) -> Result<Response<wire::ListPoolsReply>, Status> {
-        Ok(self.respond(self.pools.read_pools(&self.context_of(&request)).await?))
-    }
-
-    async fn add_pool(
-        &self,
-        request: Request<wire::AddPoolRequest>,
-    ) -> Result<Response<wire::Pool>, Status> {
-        self.pools
-            .create_pool(&self.context_of(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn remove_pool(
-        &self,
-        request: Request<wire::RemovePoolRequest>,
-    ) -> Result<Response<wire::RemovePoolReply>, Status> {
-        self.pools.delete_pool(&self.context_of(&request), request.into_inner()).await?;
-        Ok(Response::new(wire::RemovePoolReply {}))
+    rpcs! { |self, context, request|
+        list_pools(ListPoolsRequest) -> ListPoolsReply =
+            self.pools.read_pools(context);
+        add_pool(AddPoolRequest) -> Pool =
+            self.pools.create_pool(context, request);
+        remove_pool(RemovePoolRequest) -> RemovePoolReply =
+            self.pools.delete_pool(context, request).map_ok(|_| wire::RemovePoolReply {});
     }
 
     async fn get_pool_scaling(
@@ -38,7 +25,7 @@ impl Pools for Gateway {
     ) -> Result<Response<wire::Scaling>, Status> {
         let context = self.context_of(&request);
         let signal = self.usage.pool_scaling(&request.get_ref().pool);
-        self.requests.measured(&context, "GetPoolScaling", signal).await.map(Response::new)
+        self.requests.measured(&context, rpc::GET_POOL_SCALING, signal).await.map(Response::new)
     }
 
     async fn put_input(

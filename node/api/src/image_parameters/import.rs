@@ -12,6 +12,7 @@ use crate::requests::Requests;
 use crate::resolver::interpret::file_stem;
 use atelier_prompt::options::controls_mut;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use std::sync::Arc;
@@ -68,7 +69,7 @@ impl Imports {
             let _turn = self.requests.turn().await?;
             self.import_image(file).await
         };
-        self.requests.measured(context, "ImportParameters", operation).await
+        self.requests.measured(context, rpc::IMPORT_PARAMETERS, operation).await
     }
 
     async fn import(

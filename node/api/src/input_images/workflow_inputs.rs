@@ -9,6 +9,7 @@ use crate::error::not_fetched;
 use crate::messages::pools as text;
 use atelier_artifacts::{ARTIFACT_BYTES_MAX, FetchError};
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::Digest;
 use atelier_workflow::InputName;
 use bytes::Bytes;
@@ -33,7 +34,7 @@ impl Inputs {
         content: Bytes,
     ) -> Result<wire::Input, Status> {
         let store = self.store_input(context.tenant_of(tenant), file_name, content);
-        self.requests.measured(context, "PutInput", Box::pin(store)).await
+        self.requests.measured(context, rpc::PUT_INPUT, Box::pin(store)).await
     }
 
     /// As [`Inputs::put_input`], for a file that arrives in chunks.
@@ -54,7 +55,7 @@ impl Inputs {
             let _turn = self.requests.turn().await?;
             self.store_input(context.tenant_of(&tenant), &file_name, content).await
         };
-        self.requests.measured(context, "PutInput", Box::pin(store)).await
+        self.requests.measured(context, rpc::PUT_INPUT, Box::pin(store)).await
     }
 
     async fn store_input(

@@ -6,6 +6,7 @@ use crate::{CATCH_UP_MAX, RequestContext, convert};
 use atelier_engine::port::ImageDefaults;
 use atelier_engine::text_to_image::pixel_steps;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::usage::Consumption;
 use atelier_state::{Cancel, CancelCause, Command, JobId, Phase, Refusal, State, features};
 use tonic::Status;
@@ -42,7 +43,7 @@ impl Jobs {
             }
             self.archive.job(context, id).await
         };
-        self.requests.measured(context, "CancelJob", operation).await
+        self.requests.measured(context, rpc::CANCEL_JOB, operation).await
     }
 
     /// Says whether a job is cancelled, as the leader knows it; no where none answers.

@@ -4,6 +4,7 @@ use super::Jobs;
 use crate::convert::{self, Invalid};
 use crate::{RequestContext, tenant_for, visible_job};
 use atelier_auth::Permission;
+use atelier_proto::rpc;
 use atelier_state::limits::FORGET_JOBS_MAX;
 use atelier_state::{Command, Forget, JobId, LogIndex, features};
 use std::collections::BTreeSet;
@@ -56,7 +57,7 @@ impl Jobs {
             }
             Ok(outcome)
         };
-        self.requests.measured(context, "DeleteJobs", operation).await
+        self.requests.measured(context, rpc::DELETE_JOBS, operation).await
     }
 
     /// Returns the jobs that stay, those to be deleted, and how many of these are other tenants'.

@@ -4,6 +4,7 @@ use super::Jobs;
 use crate::auth::own_figures::own_positions;
 use crate::{JobFilter, Listed, RequestContext, beside, convert};
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::limits::FORGET_JOBS_MAX;
 use atelier_state::{Command, Forget, JobId, State};
 use std::time::Duration;
@@ -35,7 +36,7 @@ impl Jobs {
             };
             beside(list).await?
         };
-        self.requests.listed(context, "ListJobs", list).await
+        self.requests.listed(context, rpc::LIST_JOBS, list).await
     }
 
     /// Whether the queue is paused, according to this node's state.
@@ -62,7 +63,7 @@ impl Jobs {
                 context.principal.identity.confined_to(),
             ))
         };
-        self.requests.measured(context, "QueueStats", operation).await
+        self.requests.measured(context, rpc::QUEUE_STATS, operation).await
     }
 
     /// Deletes finished jobs.
@@ -106,7 +107,7 @@ impl Jobs {
             let left = wanted.left(&self.replica.state());
             Ok(wire::PurgeJobsReply { purged, left })
         };
-        self.requests.measured(context, "PurgeJobs", operation).await
+        self.requests.measured(context, rpc::PURGE_JOBS, operation).await
     }
 
     async fn forget(&self, jobs: &[JobId], deadline: Duration) -> Result<u32, Status> {

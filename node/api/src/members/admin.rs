@@ -7,6 +7,7 @@ use crate::{CATCH_UP_MAX, RequestContext, convert};
 use atelier_ports::RaftStatus;
 use atelier_ports::members::Change;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::command::SetNode;
 use atelier_state::{Author, Command, LogIndex, NodeId};
 use std::time::Duration;
@@ -45,7 +46,7 @@ impl Members {
             tracing::info!(node = node.0, "voter demoted");
             self.member_once(node, |status| !status.voters.contains(&node)).await
         };
-        self.requests.measured(context, "DemoteMember", operation).await
+        self.requests.measured(context, rpc::DEMOTE_MEMBER, operation).await
     }
 
     /// Replaces a member with a new one.
@@ -99,7 +100,7 @@ impl Members {
             tracing::info!(leaves = leaves.0, comes = comes.0, "member replaced");
             self.member_once(comes, |status| !gives_a_vote || status.voters.contains(&comes)).await
         };
-        self.requests.measured(context, "ReplaceMember", operation).await
+        self.requests.measured(context, rpc::REPLACE_MEMBER, operation).await
     }
 
     /// Gives a replacement the labels of the member that it replaces, where it has none of its own.
@@ -172,7 +173,7 @@ impl Members {
             tracing::info!(node = node.0, draining = request.draining, "member changed");
             self.member_once(node, |_| true).await
         };
-        self.requests.measured(context, "SetMember", operation).await
+        self.requests.measured(context, rpc::SET_MEMBER, operation).await
     }
 
     /// Transfers leadership to node `to`, or to the most up-to-date voter if that is 0.
@@ -214,7 +215,7 @@ impl Members {
             let leader = leader.map_or(0, |leader| leader.0);
             Ok(wire::TransferLeaderReply { leader })
         };
-        self.requests.measured(context, "TransferLeader", operation).await
+        self.requests.measured(context, rpc::TRANSFER_LEADER, operation).await
     }
 
     /// Takes a snapshot on this node.
@@ -235,7 +236,7 @@ impl Members {
             tracing::info!(index = log_index.0, bytes, "snapshot taken on demand");
             Ok(wire::TakeSnapshotReply { log_index: log_index.0, bytes })
         };
-        self.requests.measured(context, "TakeSnapshot", operation).await
+        self.requests.measured(context, rpc::TAKE_SNAPSHOT, operation).await
     }
 
     /// Appends a mark to the log, at which every node keeps its state for comparison.
@@ -248,7 +249,7 @@ impl Members {
                 self.replica.propose(Command::Mark, context.deadline, "the mark").await?;
             Ok(wire::PlaceMarkReply { log_index: index.0 })
         };
-        self.requests.measured(context, "PlaceMark", operation).await
+        self.requests.measured(context, rpc::PLACE_MARK, operation).await
     }
 
     /// Returns the digest of this node's state at a mark.
@@ -274,6 +275,6 @@ impl Members {
             let node = self.replica.raft_status().node.0;
             Ok(wire::DigestAtReply { node, state_digest: digest.to_string() })
         };
-        self.requests.measured(context, "DigestAt", operation).await
+        self.requests.measured(context, rpc::DIGEST_AT, operation).await
     }
 }

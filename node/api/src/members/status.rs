@@ -4,6 +4,7 @@ use super::{Members, Roster};
 use crate::auth::own_figures::confine_status;
 use crate::{RequestContext, beside, convert};
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::State;
 use tonic::Status;
 
@@ -53,7 +54,7 @@ impl Members {
             }
             Ok(status)
         };
-        self.requests.measured(context, "Status", operation).await
+        self.requests.measured(context, rpc::STATUS, operation).await
     }
 }
 

@@ -6,6 +6,7 @@ use crate::error::refused;
 use crate::messages::errors;
 use atelier_cluster::leader::rollout::choose_canary;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::limits::SOAK_S_MAX;
 use atelier_state::registry::{
     RegistryChange, Rollback, RollbackCause, Rollout, RolloutPhase, RolloutPlan, RolloutStep,
@@ -43,7 +44,7 @@ impl Models {
             .await?;
             Ok(self.models_reply(&alive).await)
         };
-        self.requests.measured(context, "StartRollout", operation).await
+        self.requests.measured(context, rpc::START_ROLLOUT, operation).await
     }
 
     /// Ends the canary phase. Succeeds without a change if the rollout is past it.
@@ -59,7 +60,7 @@ impl Models {
             self.change_registry(context, author, "promoting the rollout", decide).await?;
             Ok(self.models_reply(&alive).await)
         };
-        self.requests.measured(context, "PromoteRollout", operation).await
+        self.requests.measured(context, rpc::PROMOTE_ROLLOUT, operation).await
     }
 
     /// Aborts the rollout in progress, or reverts the last one if it has succeeded.
@@ -90,7 +91,7 @@ impl Models {
             .await?;
             Ok(self.models_reply(&alive).await)
         };
-        self.requests.measured(context, "RollBack", operation).await
+        self.requests.measured(context, rpc::ROLL_BACK, operation).await
     }
 
     /// Returns the client's request id, or a random one in place of 0.

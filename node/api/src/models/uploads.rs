@@ -8,6 +8,7 @@ use atelier_artifacts::models::UploadError;
 use atelier_engine::text_to_image::blob_from_wire;
 use atelier_ports::model_store::ModelStoreError;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::limits::MANIFEST_FILES_MAX;
 use atelier_state::registry::{ManifestError, StorageFaultKind};
 use std::sync::Arc;
@@ -35,7 +36,7 @@ impl Models {
             let files = missing.into_iter().map(|pieces| wire::MissingPieces { pieces }).collect();
             Ok(wire::BeginUploadReply { files })
         };
-        self.requests.measured(context, "BeginUpload", operation).await
+        self.requests.measured(context, rpc::BEGIN_UPLOAD, operation).await
     }
 
     /// Verifies and stores one piece of a file.
@@ -51,7 +52,7 @@ impl Models {
             let stored = self.model_store()?.put_piece(digest, request.piece, request.data).await;
             stored.map(|()| wire::PutPieceReply {}).map_err(not_uploaded)
         };
-        self.requests.measured(context, "PutPiece", operation).await
+        self.requests.measured(context, rpc::PUT_PIECE, operation).await
     }
 
     /// Returns the store of model files.

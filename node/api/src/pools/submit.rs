@@ -14,6 +14,7 @@ use crate::resolver::request::unknown_field_warnings;
 use crate::{CATCH_UP_MAX, RequestContext, warning};
 use atelier_ports::view::View;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::lists::PhaseKind;
 use atelier_state::{Digest, Refusal, Reply, State, Submit};
 use atelier_workflow::{InputName, Request, WorkflowError};
@@ -84,7 +85,7 @@ impl Pools {
     ) -> Result<wire::SubmitReply, Status> {
         // Boxed, because each caller that nests this large future multiplies it on the stack.
         let accept = Box::pin(self.accept_workflow(context, job, pool, request));
-        let result = self.requests.measured(context, "SubmitWorkflow", accept).await;
+        let result = self.requests.measured(context, rpc::SUBMIT_WORKFLOW, accept).await;
         self.admission.count(result.as_ref());
         result
     }

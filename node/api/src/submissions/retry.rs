@@ -6,6 +6,7 @@ use crate::models::check_served;
 use crate::webhooks::inherited;
 use crate::{RequestContext, convert, not_found, visible_job};
 use atelier_proto::client::v1 as wire;
+use atelier_proto::rpc;
 use atelier_state::{LogIndex, Phase};
 use tonic::{Code, Status};
 
@@ -65,6 +66,6 @@ impl Submissions {
             }
             Ok(reply)
         };
-        self.requests.measured(context, "RetryJob", operation).await
+        self.requests.measured(context, rpc::RETRY_JOB, operation).await
     }
 }
