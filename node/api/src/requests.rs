@@ -1,4 +1,4 @@
-//! What all client operations share: the request context and metrics.
+//! What all client operations share: the request context, metrics and the response budget.
 //!
 //! Each operation fails with the status codes that `client.proto` lists for the RPC that its metrics
 //! label names.
@@ -144,7 +144,7 @@ pub async fn beside<T: Send + 'static>(
     walked.map_err(|error| internal(format!("reading the state: {error}")))
 }
 
-/// The code's name in the metrics' words.
+/// Returns the label `outcome` of a status code. Alerts page on `internal`, so no refusal gets it.
 fn name_of(code: Code) -> &'static str {
     match code {
         Code::Ok => "ok",
@@ -156,6 +156,12 @@ fn name_of(code: Code) -> &'static str {
         Code::Unavailable => "unavailable",
         Code::DeadlineExceeded => "deadline_exceeded",
         Code::DataLoss => "data_loss",
-        _ => "internal",
+        Code::PermissionDenied => "permission_denied",
+        Code::Unauthenticated => "unauthenticated",
+        Code::Cancelled => "cancelled",
+        Code::Aborted => "aborted",
+        Code::OutOfRange => "out_of_range",
+        Code::Unimplemented => "unimplemented",
+        Code::Internal | Code::Unknown => "internal",
     }
 }

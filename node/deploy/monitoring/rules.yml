@@ -125,8 +125,8 @@ groups:
       - alert: AtelierCallsFail
         # Only job requests: frequent status polls would dilute the error rate.
         expr: |
-          sum by (job) (rate(atelier_request_duration_seconds_count{api=~"Submit|SubmitBatch|Await|Watch|GetArtifact", outcome=~"unavailable|internal|deadline_exceeded"}[5m]))
-            > 0.05 * sum by (job) (rate(atelier_request_duration_seconds_count{api=~"Submit|SubmitBatch|Await|Watch|GetArtifact"}[5m]))
+          sum by (job) (rate(atelier_request_duration_seconds_count{api=~"Submit|SubmitBatch|SubmitWorkflow|RetryJob|Await|Watch|GetArtifact", outcome=~"unavailable|internal|deadline_exceeded"}[5m]))
+            > 0.05 * sum by (job) (rate(atelier_request_duration_seconds_count{api=~"Submit|SubmitBatch|SubmitWorkflow|RetryJob|Await|Watch|GetArtifact"}[5m]))
         for: 5m
         labels: {severity: page}
         annotations:

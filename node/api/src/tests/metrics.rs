@@ -411,3 +411,43 @@ fn samples_carry_bounded_labels() {
         assert!(text.lines().any(|line| line == sample), "{sample} in\n{text}");
     }
 }
+
+#[tokio::test]
+async fn only_a_fault_of_the_server_counts_as_internal() {
+    let context = crate::RequestContext::new(crate::Principal::default());
+    for code in (1..=16).map(tonic::Code::from) {
+        let gateway = crate::testing::world().gateway;
+        let failing = async { Err::<(), _>(tonic::Status::new(code, "")) };
+        gateway.requests.measured(&context, "Submit", failing).await.unwrap_err();
+
+        let is_internal = rendered(gateway.metrics()).contains(r#"outcome="internal""#);
+        assert_eq!(
+            is_internal,
+            matches!(code, tonic::Code::Internal | tonic::Code::Unknown),
+            "{code:?}"
+        );
+    }
+}
+
+#[test]
+fn the_alert_on_failed_requests_names_rpcs_and_covers_every_submission() {
+    use prost::Message;
+
+    let contract = prost_types::FileDescriptorSet::decode(atelier_proto::DESCRIPTORS).unwrap();
+    let files = contract.file.iter().filter(|file| file.package() == "atelier.client.v1");
+    let rpcs: Vec<_> = files.flat_map(|file| &file.service).flat_map(|it| &it.method).collect();
+
+    let rules = include_str!("../../../deploy/monitoring/rules.yml");
+    let selectors: Vec<_> =
+        rules.split("atelier_request_duration_seconds_count{api=~\"").skip(1).collect();
+    assert_eq!(selectors.len(), 2, "the failed requests, and all of them");
+    for selector in selectors {
+        let labels: Vec<_> = selector.split('"').next().unwrap().split('|').collect();
+        for label in &labels {
+            assert!(rpcs.iter().any(|rpc| rpc.name() == *label), "{label} is no RPC");
+        }
+        for rpc in rpcs.iter().filter(|rpc| rpc.output_type().contains(".Submit")) {
+            assert!(labels.contains(&rpc.name()), "{} is missing", rpc.name());
+        }
+    }
+}
