@@ -1,4 +1,4 @@
-//! Stores uploaded images, and limits how many are processed at once.
+//! Stores uploaded images.
 //!
 //! An upload is stored as an upright sRGB PNG that keeps its transparency, since it may serve as an
 //! input image or as a mask. The log holds only digests. `atelier_imaging` handles the pixels.

@@ -1,4 +1,4 @@
-//! Reads, watches and cancels single jobs.
+//! Reads and watches single jobs.
 
 mod cancel;
 mod delete;

@@ -1,17 +1,19 @@
 //! The operations that clients call, their gRPC service, and the limits around them.
 //!
 //! ```text
-//!   grpc ─────────┐ RequestContext
-//!                 ├────────────────► operations ──► convert ──► proposer ──► log
-//!   atelier-http ─┘                      ▲                                    │
-//!                                        ├── watch ◄── applied state ◄────────┘
-//!                                        └── progress from the job's worker, outside the log
+//!   grpc, atelier-http ── RequestContext ──► a service of the Gateway
+//!
+//!   Comfy ──► Pools ──┐
+//!   Served ───────────┼──► Admission ─────────────────────────────┐
+//!   Submissions ──────┘                                           ├──► Replica ──► log, leader
+//!        └──► Resolver ──► Inputs, Models, Adapters ──────────────┤
+//!   Jobs, Results, Archive, Access, Members, Settings and others ─┘
 //! ```
 //!
-//! A transport builds a [`RequestContext`] and calls a method of [`Gateway`]. Methods without a context
-//! only read this node's own state or lend its resources.
+//! A transport builds a [`RequestContext`] and calls one of the [`services`] that a [`Gateway`]
+//! composes. Methods without a context only read this node's own state or lend its resources.
 //!
-//! It defines what a client may request and how a request is refused. It must not decide what the
+//! This crate defines what a client may request and how a request is refused. It must not decide what the
 //! state or the leader's loops decide. Any node handles any request, and queries the leader if needed.
 
 #![forbid(unsafe_code)]

@@ -24,6 +24,7 @@ fn a_planted_use_is_found() {
         ("node/src/a.rs", "use atelier_engine::port::Picture;"),
         ("node/src/a.rs", "client.job_details(id).await"),
         ("node/http/src/a.rs", "use crate::Front;"),
+        ("node/http/src/a.rs", "http.gateway\n    .read_job(context, id)"),
     ] {
         let files = [&files[..], &[(name.to_owned(), text.to_owned())]].concat();
         assert!(legacy_uses(&files).iter().any(|it| it.starts_with(name)), "{text}");
@@ -58,6 +59,21 @@ fn legacy_uses(files: &[File]) -> Vec<String> {
     for call in methods.map(|method| format!(".{method}(")) {
         let callers = current.iter().filter(|(_, code)| code.contains(&call));
         uses.extend(callers.map(|(name, _)| format!("{name}: {call})")));
+    }
+
+    // The gateway's released methods have the names of its services' methods.
+    let of_gateway = legacy.iter().filter(|it| it.0.starts_with("node/api/src/legacy/"));
+    let definitions = of_gateway.flat_map(|(_, text)| text.split(" fn ").skip(1));
+    let delegations: Vec<&str> = definitions.filter_map(|it| words(it).next()).collect();
+    // Tests call RPCs of the same names.
+    for (name, code) in current.iter().filter(|it| !it.0.contains("/test")) {
+        for rest in code.split("gateway").skip(1) {
+            let Some(call) = rest.trim_start().strip_prefix('.') else { continue };
+            let method = call.split('(').next().unwrap_or_default();
+            if delegations.contains(&method) {
+                uses.push(format!("{name}: Gateway::{method}"));
+            }
+        }
     }
     uses
 }

@@ -1,4 +1,4 @@
-//! Operations on many jobs: batches, dead letters, purges and statistics.
+//! Operations on many jobs: lists, purges and statistics.
 
 use super::Jobs;
 use crate::auth::own_figures::own_positions;
