@@ -56,7 +56,7 @@ pub struct GatewayParts {
     pub upkeep: Arc<dyn Upkeep>,
     /// What the diagnostics inspect.
     pub examined: Examined,
-    /// None where the configuration names no directory for them.
+    /// `None` on a node without a backup directory.
     pub backups: Option<Arc<dyn BackupService>>,
     /// `None` on a node that does not back up to object storage.
     pub bucket_backups: Option<Arc<dyn BucketBackupService>>,
@@ -66,13 +66,13 @@ pub struct GatewayParts {
     pub metrics: Arc<Metrics>,
     /// Creates spans.
     pub tracer: Tracer,
-    /// True once the peer leaves: watchers are sent to another one.
+    /// True once the node begins to shut down: watchers are sent to another one.
     pub leaving: channel::Receiver<bool>,
-    /// True once it holds no call any longer, not even of clients that know no other peer.
+    /// True once it holds no request open, not even for clients that know no other node.
     pub closing: channel::Receiver<bool>,
     /// From the configuration; it holds until the cluster has settings.
     pub attempts_max: u32,
-    /// Names by which people open the page, from the configuration.
+    /// The host names of the web UI, from the configuration.
     pub hosts: Vec<String>,
     /// Bytes of unfinished jobs above which new ones are refused.
     pub unfinished_bytes_max: u64,

@@ -123,11 +123,10 @@ impl Replica {
         }
     }
 
-    /// Waits until the local view has a change that was made, so that the answer shows it.
+    /// Waits until the local view has a change that was made, so that the response shows it.
     ///
     /// # Errors
-    /// DEADLINE_EXCEEDED when this peer lags for long: it cannot tell what came of the change, and a repeat at another
-    /// peer finds it made.
+    /// DEADLINE_EXCEEDED if this node lags for long. A retry at another node finds the change made.
     pub(crate) async fn show(&self, index: LogIndex, what: &str) -> Result<(), Status> {
         self.catch_up(index).await;
         let applied = self.view.applied();
@@ -157,7 +156,7 @@ impl Replica {
         context.deadline.saturating_sub(self.clock.now().saturating_sub(begun))
     }
 
-    /// Waits until stamps may be made, and says what is left of the time that a call has.
+    /// Waits until the cluster's time is known, and returns what is left of a timeout.
     pub(crate) async fn settle(&self, deadline: Duration) -> Duration {
         let begun = self.clock.now();
         self.clock.settled().await;
@@ -165,7 +164,7 @@ impl Replica {
     }
 }
 
-/// Refuses what an engine of an earlier version would draw otherwise, until all are of today's.
+/// Refuses a feature until every member has its level.
 pub(crate) fn level_needed(
     state: &State,
     level: u32,

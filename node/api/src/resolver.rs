@@ -67,10 +67,12 @@ impl Resolver {
         if request.job.keep {
             self.archive.check_can_keep(&state)?;
         }
+
         if let Some(accepted) = self.route_to_pool(&state, context, &request.job)? {
             drop(state);
             return Box::pin(self.resolve_for_pool(context, request, accepted)).await;
         }
+
         let mut uploader = Uploader { tenant: request.job.tenant.clone(), accepted: Vec::new() };
         let mut may_soften = state.features() >= features::FRAMING;
         match retry::first_job(&state, context, &request.job)? {
@@ -82,6 +84,7 @@ impl Resolver {
             None => self.resolve_new(&state, &mut request).await?,
         }
         drop(state);
+
         self.choose_seed(context, &mut request);
         let GenerateRequest { mut image, mut job, .. } = request;
         let inputs = input_images(&image);
@@ -89,6 +92,7 @@ impl Resolver {
         job.warnings.extend(self.inputs.fit_control_image(context, &uploader, &mut image).await?);
         self.inputs.renew_uploads(&uploader, inputs, &image).await;
         job.warnings.extend(options::check(&image)?);
+
         let parameters = Some(Parameters::TextToImage(image));
         Ok(convert::new_job(wire::SubmitRequest { parameters, ..job }, context)?)
     }

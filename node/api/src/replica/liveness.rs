@@ -14,7 +14,7 @@ impl Replica {
         opinions.into_iter().filter_map(|(node, it)| it.alive.then_some(node)).collect()
     }
 
-    /// The leader's opinions; without a leader only that this peer lives.
+    /// Returns what the leader knows of each member; without a leader, only that this node is alive.
     pub(crate) async fn opinions(&self) -> BTreeMap<NodeId, MemberLiveness> {
         self.opinions_of(Roster::All).await
     }

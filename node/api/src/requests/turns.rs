@@ -10,31 +10,32 @@ use bytes::Bytes;
 use std::time::Duration;
 use tonic::{Code, Status};
 
-/// Pictures that are taken at the same time; others wait, so that memory has a bound whatever is sent.
+/// The images that are processed at once. Others wait, which bounds the memory.
 const AT_ONCE_MAX: usize = 4;
-/// Those of one caller: the largest take seconds, for which another caller should not wait.
+/// One caller's share. The largest images take seconds, which must not block other callers.
 const AT_ONCE_OF_ONE: usize = 3;
-/// For a turn, or for hands; then the call is refused with Retry-After.
+/// How long a request waits for a permit; then it is refused with Retry-After.
 const TURN_MAX: Duration = Duration::from_secs(30);
 
-/// What pictures are taken under.
+/// The permits for work on images.
 pub(crate) struct Turns {
     turns: Shares,
-    /// For pictures that are decoded and encoded; others wait for theirs, however short the bodies are that they came in.
-    hands: Shares,
-    /// The same for those that are kept here: who sends many holds up nobody who reads one.
-    writers: Shares,
+    /// For decoding uploads, which may expand far beyond their size.
+    decoders: Shares,
+    /// For converting stored images, so that uploads do not delay downloads.
+    encoders: Shares,
 }
 
-/// A turn: leave to hold the bytes of one picture.
+/// A permit to hold the bytes of one image.
 pub struct Turn {
     _permit: Share,
 }
 
 impl Default for Turns {
     fn default() -> Turns {
-        let [turns, hands, writers] = [(); 3].map(|()| Shares::new(AT_ONCE_MAX, AT_ONCE_OF_ONE));
-        Turns { turns, hands, writers }
+        let [turns, decoders, encoders] =
+            [(); 3].map(|()| Shares::new(AT_ONCE_MAX, AT_ONCE_OF_ONE));
+        Turns { turns, decoders, encoders }
     }
 }
 
@@ -42,24 +43,24 @@ impl Requests {
     /// Waits for a turn.
     ///
     /// # Errors
-    /// UNAVAILABLE where others take long.
+    /// UNAVAILABLE if no permit is free in time.
     pub async fn turn(&self) -> Result<Turn, Status> {
-        let permit = self.in_time(&self.turns.turns).await?;
+        let permit = self.acquire(&self.turns.turns).await?;
         Ok(Turn { _permit: permit })
     }
 
-    /// Runs what reads pictures that were sent, beside the runtime.
+    /// Decodes an upload on a blocking thread.
     ///
     /// # Errors
-    /// INVALID_ARGUMENT for what is no picture; UNAVAILABLE where others take long.
+    /// INVALID_ARGUMENT if it is not an image; UNAVAILABLE if no permit is free in time.
     pub async fn beside<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, Unreadable> + Send + 'static,
     ) -> Result<T, Status> {
-        self.by(&self.turns.hands, work).await
+        self.run_blocking(&self.turns.decoders, work).await
     }
 
-    /// Runs what writes a kept picture in another format, beside the runtime.
+    /// Converts a stored image on a blocking thread.
     ///
     /// # Errors
     /// As [`Requests::beside`].
@@ -67,18 +68,18 @@ impl Requests {
         &self,
         work: impl FnOnce() -> Result<Bytes, Unreadable> + Send + 'static,
     ) -> Result<Bytes, Status> {
-        self.by(&self.turns.writers, work).await
+        self.run_blocking(&self.turns.encoders, work).await
     }
 
-    async fn by<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
-        hands: &Shares,
+        permits: &Shares,
         work: impl FnOnce() -> Result<T, Unreadable> + Send + 'static,
     ) -> Result<T, Status> {
-        let hand = self.in_time(hands).await?;
-        // Work that was begun goes on when its caller leaves, and so has the permit.
+        let permit = self.acquire(permits).await?;
+        // The work continues if its caller disconnects, so it holds the permit.
         let work = move || {
-            let _hand = hand;
+            let _permit = permit;
             work()
         };
         let done = tasks::blocking(work).await;
@@ -86,8 +87,8 @@ impl Requests {
         done.map_err(|unreadable| unreadable.0.status(Code::InvalidArgument))
     }
 
-    async fn in_time(&self, among: &Shares) -> Result<Share, Status> {
-        let share = self.clock.timeout(TURN_MAX, among.of(&caller()).wait()).await;
+    async fn acquire(&self, permits: &Shares) -> Result<Share, Status> {
+        let share = self.clock.timeout(TURN_MAX, permits.of(&caller()).wait()).await;
         share.ok_or_else(|| {
             unavailable(errors::image_workers_busy(AT_ONCE_MAX, AT_ONCE_OF_ONE), None)
         })

@@ -10,8 +10,8 @@ use atelier_state::limits::NAME_BYTES_MAX;
 use std::sync::Arc;
 use tonic::{Code, Status};
 
-/// Jobs under one key that may be called off; then a repeat is refused. Filled by a client that never waits as long as a
-/// picture takes.
+/// The jobs of one key that disconnects may cancel; then a retry is refused. A client reaches it
+/// if its timeout is shorter than a generation.
 const CALLED_OFF_MAX: u32 = 16;
 
 impl Submissions {
@@ -30,10 +30,10 @@ impl Submissions {
         request.job.job_id = self.admission.new_job_id().to_string();
         let mut waiter = self.jobs.waiter(&request.job.job_id, cancels);
         let accepted = self.submit_images(context, request).await;
-        // A repeat is told another job than its own. Held before the first waiter goes, a job is never nobody's.
+
+        // A repeat gets the earlier job. The new waiter comes first, so a job always has one.
         let held = accepted.map(|accepted| {
-            // One that somebody asked for alone is not a repeated call's to end; one whose client left is, and one that a
-            // proxy brings again, whose peer has died.
+            // A job that a client repeats with its own key may have been submitted without waiting.
             let is_own = !has_own_key || !accepted.duplicate;
             let waiter = self.jobs.waiter(&accepted.job_id, cancels && is_own);
             (accepted, waiter)
@@ -53,6 +53,7 @@ impl Submissions {
     ) -> Result<wire::SubmitReply, Status> {
         self.resolver.choose_seed(context, &mut request);
         let key = request.job.idempotency_key.clone();
+
         for spent in 1..=CALLED_OFF_MAX {
             let accepted = match self.accept(context, Ok(request.clone())).await {
                 // Another node may have filled in other defaults, which this one then takes over.
@@ -65,6 +66,7 @@ impl Submissions {
             if key.is_empty() || !self.was_called_off(&accepted).await {
                 return Ok(accepted);
             }
+
             let suffix = format!("{ANEW}{spent}");
             request.job.idempotency_key = match key.len() + suffix.len() <= NAME_BYTES_MAX {
                 true => format!("{key}{suffix}"),
