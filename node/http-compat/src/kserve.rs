@@ -102,7 +102,7 @@ fn version_of(model: &str) -> String {
 /// Lists the served versions of a model's family.
 fn versions_of(http: &HttpState, model: &str) -> Vec<String> {
     let family = label::name_of(model);
-    let labels = http.gateway.served_versions();
+    let labels = http.gateway.models.served_versions();
     let labels = labels.iter().filter(|label| label::name_of(label) == family);
     let versions: Vec<_> = labels.map(|label| version_of(label)).collect();
     if versions.is_empty() { vec![version_of("")] } else { versions }
@@ -115,26 +115,27 @@ fn versions_of(http: &HttpState, model: &str) -> Vec<String> {
 /// 404 if the cluster does not serve them. Any model passes until a node has loaded one.
 fn check(http: &HttpState, model: &str, version: Option<&str>) -> Result<String, Problem> {
     // Clients that know of no versions send "1".
-    let version = version.filter(|version| *version != "1" || http.gateway.is_version_name("1"));
-    match http.gateway.pool_named(model) {
+    let version =
+        version.filter(|version| *version != "1" || http.gateway.models.is_version_name("1"));
+    match http.gateway.models.pool_named(model) {
         Some(Protocol::ComfyUi) => return Err(Problem::not_found(pool_runs_workflows(model))),
         Some(_) if version.is_none() => return Ok(model.to_owned()),
         _ => {}
     }
     let is_named = |label: &String| label == model || label::name_of(label) == model;
-    let served = http.gateway.served_versions();
+    let served = http.gateway.models.served_versions();
     if !served.is_empty() && !served.iter().any(is_named) {
-        let available = format!("{}, {}", http.gateway.model_name(), served.join(", "));
+        let available = format!("{}, {}", http.gateway.models.model_name(), served.join(", "));
         return Err(Problem::not_found(messages::model_not_found(model.escape_debug(), available)));
     }
     let Some(version) = version else {
         // A family other than the active one is served only by nodes with another version.
         let label = served.iter().find(|label| is_named(label)).map_or(model, String::as_str);
         let is_pinned =
-            model.contains('@') || label.contains('@') && model != http.gateway.model_name();
+            model.contains('@') || label.contains('@') && model != http.gateway.models.model_name();
         return Ok(if is_pinned { label.to_owned() } else { String::new() });
     };
-    http.gateway.served_version(version).filter(is_named).ok_or_else(|| {
+    http.gateway.models.served_version(version).filter(is_named).ok_or_else(|| {
         let available = versions_of(http, model).join(", ");
         let (version, model) = (version.escape_debug(), model.escape_debug());
         Problem::not_found(messages::model_version_not_found(version, model, available))
@@ -149,9 +150,9 @@ async fn select(
     model: &str,
     version: Option<&str>,
 ) -> Result<(String, Option<wire::Warning>), Problem> {
-    http.gateway.find_pool(&call.context(), model).await;
+    http.gateway.models.find_pool(&call.context(), model).await;
     let model_version = check(http, model, version)?;
-    let warning = http.gateway.other_model_warning("model_name", model);
+    let warning = http.gateway.models.other_model_warning("model_name", model);
     let warning = warning.filter(|_| model_version.is_empty());
     Ok((model_version, warning))
 }
@@ -244,7 +245,7 @@ async fn draw(
     drop(body);
     call.taken = None;
     let Drawn { job, pictures, accepted } = drawn(http, &call, order).await?;
-    let version = version_of(&http.gateway.model_of(&job));
+    let version = version_of(&http.gateway.models.model_of(&job));
     let head = json!({ "model_name": model, "model_version": version, "id": id });
     let mut response = answer(head, &job, &pictures, &wanted);
     headers::tell_job(http, &job, response.headers_mut());
@@ -309,7 +310,7 @@ async fn apply_parameters(
     order.report_unknown(&unknown);
     fields.end()?;
     if control_image.is_some() {
-        http.gateway.check_key_limits(&call.context(), order).await?;
+        http.gateway.admission.check_key_limits(&call.context(), order).await?;
     }
     http.attach_control_image(call, control_image, &mut order.image).await
 }
@@ -323,7 +324,7 @@ async fn drawn(
     let (accepted, job) = http.generate(call, &order).await?;
     let job = succeeded(http, job)?;
     let told = |(at, png): (u32, Bytes)| {
-        embed::in_png(&png, &http.gateway.image_parameters(&job, at, &png))
+        embed::in_png(&png, &http.gateway.jobs.image_parameters(&job, at, &png))
     };
     let pictures = (0..).zip(http.pictures(call, &job).await?).map(told).collect();
     Ok(Drawn { accepted, job, pictures })

@@ -3,7 +3,7 @@
 //! The libraries repeat a call that failed, with `x-stainless-retry-count` and no idempotency key.
 //! So the key of each job begins with its caller and its body, and a repeat looks, at any peer, for a job with such a key
 //! that is no other call's, and waits for that one instead of drawing twice. Equal calls that are repeated together have
-//! a job each, as long as they come to one peer: see `Gateway::take_over`.
+//! a job each, as long as they come to one peer: see `Jobs::take_over`.
 
 mod edit;
 mod ignored;
@@ -217,21 +217,23 @@ async fn check_key_limits(
     body: &[u8],
 ) -> Result<(), Problem> {
     let context = call.context();
-    let Err(refusal) = http.gateway.check_key_limits(&context, order).await else { return Ok(()) };
+    let Err(refusal) = http.gateway.admission.check_key_limits(&context, order).await else {
+        return Ok(());
+    };
     if !order.job.idempotency_key.is_empty() {
         return Err(refusal.into());
     }
     let prefix = key_prefix(call, body);
     if call.header("x-stainless-retry-count").is_some_and(|count| count != "0") {
         let keys = Keys::new(&call.identity, prefix.clone());
-        if !http.gateway.equal_jobs(keys).await?.is_empty() {
+        if !http.gateway.jobs.equal_jobs(keys).await?.is_empty() {
             return Ok(());
         }
     }
     let Some(unique) = call.request_name(body) else { return Err(refusal.into()) };
     let mut resent = order.clone();
     resent.job.idempotency_key = format!("{prefix}{unique}");
-    Ok(http.gateway.check_key_limits(&context, &resent).await?)
+    Ok(http.gateway.admission.check_key_limits(&context, &resent).await?)
 }
 
 /// How the job of a call comes about.
@@ -254,7 +256,7 @@ impl Submitting {
     ) -> Result<(wire::SubmitReply, JobWaiter), Problem> {
         let new_key = || {
             let unique = self.unique.clone();
-            let unique = unique.unwrap_or_else(|| http.gateway.new_job_id().to_string());
+            let unique = unique.unwrap_or_else(|| http.gateway.admission.new_job_id().to_string());
             format!("{}{unique}", self.keys)
         };
         let mut order = self.order.clone();
@@ -279,7 +281,7 @@ impl Submitting {
         let (mut accepted, mut holder) = held;
         loop {
             let job = http.end_of(call, &accepted, holder).await?;
-            if !http.gateway.is_called_off(&job) {
+            if !http.gateway.jobs.is_called_off(&job) {
                 return Ok((accepted, succeeded(http, job)?));
             }
             (accepted, holder) = self.submit(http, call).await?;
@@ -313,7 +315,7 @@ async fn run(
         0 => None,
         _ => {
             let keys = Keys::new(&call.identity, submitting.keys.clone());
-            http.gateway.take_over(http.gateway.equal_jobs(keys).await?, tries, cancels)
+            http.gateway.jobs.take_over(http.gateway.jobs.equal_jobs(keys).await?, tries, cancels)
         }
     };
     let mut held = match known {
@@ -322,7 +324,7 @@ async fn run(
     };
     if is_async {
         held.1.told();
-        http.gateway.asked_alone(&held.0);
+        http.gateway.jobs.asked_alone(&held.0);
         return Ok(accepted_only(http, &call, &held.0));
     }
     let form = Form { delivery, format, base: call.base(), begun, events };
@@ -355,8 +357,9 @@ async fn asked(
     }
     let model = sent.model.as_ref().filter(|model| !model.is_null()).map(text_of);
     let model = model.as_deref().unwrap_or_default();
-    let is_pool = http.gateway.find_pool(&call.context(), model).await.is_some();
-    let defaults = if is_pool { Drawer::default() } else { http.gateway.model_defaults().await };
+    let is_pool = http.gateway.models.find_pool(&call.context(), model).await.is_some();
+    let defaults =
+        if is_pool { Drawer::default() } else { http.gateway.models.model_defaults().await };
     let ((width, height), warnings) = size::read(fields, &defaults);
     one_of(fields, "response_format", sent.response_format.as_deref(), &RESPONSE_FORMATS);
     one_of(fields, "background", sent.background.as_deref(), &BACKGROUNDS);
@@ -372,8 +375,8 @@ async fn asked(
         model.clone_into(&mut job.model_version);
         order.true_cfg_scale = fields.float("true_cfg_scale").map(|scale| scale as f32);
     } else {
-        job.model_version = http.gateway.pin_if_version(model);
-        job.warnings.extend(http.gateway.other_model_warning("model", model));
+        job.model_version = http.gateway.models.pin_if_version(model);
+        job.warnings.extend(http.gateway.models.other_model_warning("model", model));
         // vLLM-Omni's `true_cfg_scale` counts as the webui does.
         scale = scale.or_else(|| Some(fields.float("true_cfg_scale")? - 1.0));
     }
@@ -437,7 +440,7 @@ async fn finished(
         let images = http.pictures(call, job).await?;
         size = images.first().and_then(size_of);
         for ((at, png), item) in (0..).zip(images).zip(&mut data) {
-            let text = http.gateway.image_parameters(job, at, &png);
+            let text = http.gateway.jobs.image_parameters(job, at, &png);
             let sent = form.format.of(http, png, Some(&text)).await?;
             item["b64_json"] = json!(STANDARD.encode(&sent));
         }
@@ -473,7 +476,7 @@ fn told(name: &str) -> Value {
 }
 
 async fn models(State(http): State<HttpState>, call: HttpRequest) -> Response {
-    let names = http.gateway.model_names_for(call.tenant());
+    let names = http.gateway.models.model_names_for(call.tenant());
     let data: Vec<Value> = names.iter().map(|name| told(name)).collect();
     ok(&json!({ "object": "list", "data": data }))
 }
@@ -483,7 +486,7 @@ async fn model(
     Path(asked): Path<String>,
     call: HttpRequest,
 ) -> Response {
-    let names = http.gateway.model_names_for(call.tenant());
+    let names = http.gateway.models.model_names_for(call.tenant());
     match names.iter().find(|name| **name == asked) {
         Some(name) => ok(&told(name)),
         None => {

@@ -110,7 +110,7 @@ impl Name {
         body: &[u8],
     ) -> Result<Name, Problem> {
         let task = fields.text("force_task_id").filter(|task| !task.is_empty());
-        let new = || http.gateway.new_job_id().to_string();
+        let new = || http.gateway.admission.new_job_id().to_string();
         // A digest, so that it fits behind the caller's.
         let own = call.idempotency_key()?.map(|key| format!("key-{}", digits(key.as_bytes())));
         let of_task = |task: &String| match own {
@@ -143,9 +143,12 @@ impl Name {
         let Name { keys, unique, is_task, among } = self;
         let known = match among {
             Some(among) => {
-                http.gateway.recent_request(among, call.tenant().to_owned(), unique.clone()).await?
+                http.gateway
+                    .jobs
+                    .recent_request(among, call.tenant().to_owned(), unique.clone())
+                    .await?
             }
-            None if is_task => http.gateway.request_in_progress(keys.clone()).await?,
+            None if is_task => http.gateway.jobs.request_in_progress(keys.clone()).await?,
             None => None,
         };
         Ok(known.unwrap_or_else(|| format!("{}{unique}", keys.prefix())))
@@ -155,7 +158,7 @@ impl Name {
     /// images of its first attempt, or may have to.
     async fn side_multiple(&self, http: &HttpState, call: &HttpRequest) -> Result<u32, Problem> {
         let key = self.clone().key(http, call).await?;
-        Ok(if http.gateway.takes_any_size(call.tenant(), &key) { 1 } else { SIDE_MULTIPLE })
+        Ok(if http.gateway.models.takes_any_size(call.tenant(), &key) { 1 } else { SIDE_MULTIPLE })
     }
 
     /// Refuses a request past its key's limits before its images are stored, unless it is a resend.
@@ -168,17 +171,17 @@ impl Name {
         place: Option<results::Place>,
     ) -> Result<(), Problem> {
         let context = call.context();
-        if http.gateway.check_key_limits(&context, order).await.is_ok() {
+        if http.gateway.admission.check_key_limits(&context, order).await.is_ok() {
             return Ok(());
         }
         let mut resent = order.clone();
         resent.job.idempotency_key = self.clone().key(http, call).await?;
-        let checked = http.gateway.check_key_limits(&context, &resent).await;
+        let checked = http.gateway.admission.check_key_limits(&context, &resent).await;
         if checked.is_ok() || place.is_none() {
             return Ok(checked?);
         }
         resent.job.idempotency_key = results::part_key(&resent, place, &(0..order.image.images));
-        Ok(http.gateway.check_key_limits(&context, &resent).await?)
+        Ok(http.gateway.admission.check_key_limits(&context, &resent).await?)
     }
 }
 
@@ -228,5 +231,5 @@ async fn read_info(http: &HttpState, request: Request) -> Result<Response, Probl
         Ok(found.map(|found| ok(&png_info::response(found))))
     };
     let refusal = |message| Problem::new(StatusCode::BAD_REQUEST, "invalid_argument", message);
-    http.gateway.beside(respond).await?.map_err(refusal)
+    http.gateway.requests.beside(respond).await?.map_err(refusal)
 }

@@ -127,13 +127,13 @@ async fn open(
     };
     fields.end()?;
     let context = call.context();
-    if !http.gateway.serves(&context, request.model()).await? {
-        let served = http.gateway.served_models();
+    if !http.gateway.served.serves(&context, request.model()).await? {
+        let served = http.gateway.models.served_models();
         let served = if served.is_empty() { "none yet".into() } else { served.join(", ") };
         let text = messages::model_not_found(request.model().escape_debug(), served);
         return Err(Problem::new(StatusCode::NOT_FOUND, "model_not_found", text));
     }
-    let job = http.gateway.open_relay(context, order).await?;
+    let job = http.gateway.served.open_relay(context, order).await?;
     let attempts = Attempts::new(http.clone(), request.model().to_owned(), job);
     Ok(Exchange::new(http.clone(), call, endpoint, request, attempts, support))
 }

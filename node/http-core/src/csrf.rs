@@ -75,7 +75,7 @@ pub fn check_workflow_origin(http: &HttpState, request: &Request) -> Result<(), 
 fn is_known(http: &HttpState, host: &str) -> bool {
     let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     let is_private = !host.contains('.') || PRIVATE.iter().any(|ending| host.ends_with(ending));
-    let members = http.gateway.raft_status().addresses;
+    let members = http.gateway.replica.raft_status().addresses;
     is_address
         || is_private
         || http.gateway.lists_host(host)

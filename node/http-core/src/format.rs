@@ -109,7 +109,7 @@ impl Format {
             return Ok(text.map_or_else(|| png.clone(), |text| embed::in_png(&png, text)));
         }
         let exif = text.filter(|text| !text.is_empty()).map(embed::as_exif);
-        let written = http.gateway.rewritten(move || {
+        let written = http.gateway.requests.rewritten(move || {
             let picture = atelier_imaging::flatten(&atelier_imaging::decode_whole(&png)?);
             let converted = match self {
                 Format::Jpeg(quality) => atelier_imaging::to_jpeg(&picture, quality, exif),

@@ -26,7 +26,7 @@ impl HttpState {
     /// Reads `raw_prompt` and has the gateway interpret a request; a fault is added to the fields.
     pub fn interpret(&self, fields: &mut Fields, request: &mut GenerateRequest) {
         request.job.raw_prompt |= fields.flag("raw_prompt").unwrap_or(false);
-        if let Err((field, message)) = self.gateway.interpret(request) {
+        if let Err((field, message)) = self.gateway.resolver.interpret(request) {
             fields.fault(field, message.to_string(), "value_error");
         }
     }
@@ -48,7 +48,11 @@ impl HttpState {
         cancels: bool,
     ) -> Result<(wire::SubmitReply, JobWaiter), Problem> {
         let has_own_key = call.header("idempotency-key").is_some();
-        Ok(self.gateway.submit_held(&call.context(), request, cancels, has_own_key).await?)
+        Ok(self
+            .gateway
+            .submissions
+            .submit_held(&call.context(), request, cancels, has_own_key)
+            .await?)
     }
 
     /// Submits a request and waits for its job. If another node cancels the job because it has not
@@ -61,7 +65,7 @@ impl HttpState {
         loop {
             let (accepted, waiter) = self.submit_held(call, request.clone(), true).await?;
             let job = self.end_of(call, &accepted, waiter).await?;
-            if !self.gateway.is_called_off(&job) {
+            if !self.gateway.jobs.is_called_off(&job) {
                 return Ok((accepted, job));
             }
         }
@@ -74,8 +78,9 @@ impl HttpState {
         accepted: &wire::SubmitReply,
         waiter: JobWaiter,
     ) -> Result<wire::Job, Problem> {
-        self.gateway.end_of(&call.context(), accepted, waiter).await.map_err(|status| {
-            let leases = self.gateway.job_in_view(&accepted.job_id).map_or(0, |job| job.leases);
+        self.gateway.jobs.end_of(&call.context(), accepted, waiter).await.map_err(|status| {
+            let leases =
+                self.gateway.jobs.job_in_view(&accepted.job_id).map_or(0, |job| job.leases);
             Problem::from(status).about(&accepted.job_id, leases)
         })
     }
@@ -109,7 +114,7 @@ impl HttpState {
         let mut left = FETCHES_MAX;
         loop {
             left -= 1;
-            match self.gateway.read_artifact(&call.context(), digest).await {
+            match self.gateway.results.read_artifact(&call.context(), digest).await {
                 Err(status) if status.metadata().contains_key(STORAGE) => return Err(status.into()),
                 Err(status) if status.code() == Code::Unavailable && left > 0 => {
                     self.gateway.clock().sleep(AGAIN).await;
@@ -165,8 +170,8 @@ pub fn succeeded(http: &HttpState, job: wire::Job) -> Result<wire::Job, Problem>
     let id = &job.job_id;
     match job.phase() {
         wire::Phase::Succeeded => Ok(job),
-        _ if http.gateway.cancel_cause(&job) == Some(CancelCause::VersionRetired) => {
-            let text = messages::job_version_retired(id, http.gateway.active_model());
+        _ if http.gateway.jobs.cancel_cause(&job) == Some(CancelCause::VersionRetired) => {
+            let text = messages::job_version_retired(id, http.gateway.models.active_model());
             Err(Problem::ended(StatusCode::CONFLICT, "failed_precondition", text, &job))
         }
         wire::Phase::Cancelled => {

@@ -66,10 +66,10 @@ pub fn tell_replayed(accepted: &wire::SubmitReply, headers: &mut HeaderMap) {
 pub fn tell_job(http: &HttpState, job: &wire::Job, headers: &mut HeaderMap) {
     put(headers, "x-job-id", &job.job_id);
     put(headers, "x-attempt", job.leases.to_string());
-    put(headers, "x-model-version", http.gateway.model_of(job));
+    put(headers, "x-model-version", http.gateway.models.model_of(job));
     put(headers, "x-queue-position", job.position.to_string());
     let (mut policies, mut left) = (Vec::new(), Vec::new());
-    for (name, max, free) in http.gateway.queue_limits_in(&job.pool, &job.tenant) {
+    for (name, max, free) in http.gateway.jobs.queue_limits_in(&job.pool, &job.tenant) {
         policies.push(format!("\"{name}\";q={max};qu=\"concurrent-requests\""));
         left.push(format!("\"{name}\";r={free}"));
     }
@@ -86,9 +86,10 @@ pub fn tell_accepted(
 ) {
     put(headers, "x-job-id", &accepted.job_id);
     put(headers, "x-request-id", &accepted.job_id);
-    put(headers, "x-model-version", http.gateway.active_model());
+    put(headers, "x-model-version", http.gateway.models.active_model());
     tell_replayed(accepted, headers);
-    if let Some(job) = http.gateway.job_in_view(&accepted.job_id).filter(|job| job.tenant == tenant)
+    if let Some(job) =
+        http.gateway.jobs.job_in_view(&accepted.job_id).filter(|job| job.tenant == tenant)
     {
         tell_job(http, &job, headers);
     }
@@ -97,7 +98,7 @@ pub fn tell_accepted(
 
 /// The same room in the headers that OpenAI's libraries show: of whichever bound is nearer.
 pub fn tell_openai(http: &HttpState, tenant: &str, headers: &mut HeaderMap) {
-    let limits = http.gateway.queue_limits(tenant).into_iter();
+    let limits = http.gateway.jobs.queue_limits(tenant).into_iter();
     let Some((_, max, free)) = limits.min_by_key(|(.., free)| *free) else { return };
     put(headers, "x-ratelimit-limit-requests", max.to_string());
     put(headers, "x-ratelimit-remaining-requests", free.to_string());

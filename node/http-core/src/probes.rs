@@ -60,13 +60,13 @@ impl HttpState {
     /// Makes the router of this node's probes.
     pub fn probe_router(&self) -> Router {
         let gateway = self.gateway.clone();
-        let router = router(self.probes.clone(), move || gateway.unready_reasons());
+        let router = router(self.probes.clone(), move || gateway.access.unready_reasons());
         router.layer(Extension(Stalled(self.is_stalled.clone())))
     }
 
     /// Returns every reason why this node is not ready.
     pub fn unready_reasons(&self) -> Vec<String> {
-        [self.probes.health.reasons(), self.gateway.unready_reasons()].concat()
+        [self.probes.health.reasons(), self.gateway.access.unready_reasons()].concat()
     }
 }
 

@@ -139,7 +139,7 @@ impl HttpRequest {
         let (mut call, body) = HttpRequest::read_without_images(http, request, bytes_max).await?;
         if let Some(taken) = call.taken.as_mut().filter(|_| body.len() > BODY_BYTES_MAX) {
             // Only now: who sends slowly must not hold up others who begin from a picture.
-            taken.turn = Some(http.gateway.turn().await?);
+            taken.turn = Some(http.gateway.requests.turn().await?);
         }
         Ok((call, body))
     }
@@ -198,7 +198,7 @@ impl HttpRequest {
         } else {
             // Milliseconds for each MiB, in which the runtime would answer no probe.
             let long = body.clone();
-            http.gateway.beside(move || Ok(Fields::read(&long))).await??
+            http.gateway.requests.beside(move || Ok(Fields::read(&long))).await??
         };
         Ok((call, fields, body))
     }

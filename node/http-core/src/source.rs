@@ -190,8 +190,8 @@ impl HttpState {
             Picture::Sent(bytes) => bytes,
         };
         let kept = match is_whole {
-            true => self.gateway.store_whole_image(&call.context(), sent).await,
-            false => self.gateway.store_image(&call.context(), sent).await,
+            true => self.gateway.inputs.store_whole_image(&call.context(), sent).await,
+            false => self.gateway.inputs.store_image(&call.context(), sent).await,
         };
         kept.map(|(artifact, _)| artifact.digest).map_err(|status| of_field(name, status))
     }
@@ -206,7 +206,7 @@ impl HttpState {
         file: Bytes,
         convert: impl FnOnce(&[u8]) -> Result<T, atelier_imaging::Error> + Send + 'static,
     ) -> Result<T, Problem> {
-        let done = self.gateway.beside(move || Ok(convert(&file)?)).await;
+        let done = self.gateway.requests.beside(move || Ok(convert(&file)?)).await;
         done.map_err(|status| of_field(name, status))
     }
 }

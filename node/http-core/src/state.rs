@@ -154,7 +154,8 @@ impl HttpState {
     /// # Errors
     /// When clients read as much as they may, and go on doing so.
     pub async fn take_room(&self, open: &Open, bytes: u64) -> Result<(), Problem> {
-        let (reading, clock) = (self.gateway.response_budget(), self.gateway.clock().as_ref());
+        let (reading, clock) =
+            (self.gateway.requests.response_budget(), self.gateway.clock().as_ref());
         let more = reading.room_for(clock, &open.caller, bytes).await;
         open.take(more, bytes)
     }
@@ -168,7 +169,7 @@ impl HttpState {
         let taken = open.room().as_ref().map_or(0, |room| room.pieces() as u64 * 1024);
         let more = exact.unwrap_or(0).saturating_sub(taken);
         if let Err(problem) =
-            open.take(self.gateway.response_budget().room_now(&open.caller, more), more)
+            open.take(self.gateway.requests.response_budget().room_now(&open.caller, more), more)
         {
             let job = answer.headers().get("x-job-id").and_then(|job| job.to_str().ok());
             return Err(job.map_or(problem.clone(), |job| problem.about(job, 0)));
@@ -185,7 +186,7 @@ impl HttpState {
     /// taken from its client alone.
     pub fn hold_message(&self, body: Body, open: Open) -> Body {
         revocable(|message| {
-            let (reading, clock) = (self.gateway.response_budget(), self.gateway.clock());
+            let (reading, clock) = (self.gateway.requests.response_budget(), self.gateway.clock());
             let (place, own) = (message.clone(), message);
             let by_room = move || own.take();
             let room = open.room();
@@ -200,9 +201,12 @@ impl HttpState {
     /// Notes that a client begins to read; where it is late and others need the room, its connection is closed.
     pub fn reader(&self, open: &Open, is_told: bool) -> Option<Paced> {
         let (leave, clock) = (open.leave.clone(), self.gateway.clock());
-        self.gateway
-            .response_budget()
-            .begins(clock, open.room().as_ref()?, is_told, move || leave.cancel())
+        self.gateway.requests.response_budget().begins(
+            clock,
+            open.room().as_ref()?,
+            is_told,
+            move || leave.cancel(),
+        )
     }
 
     /// The same of one that begins to send a body, which has taken a share of its caller's.

@@ -50,7 +50,7 @@ pub(super) async fn authorize_http(
     if let (Credential::None, Some(signature)) = (attempt.credential, signature) {
         attempt.credential = Credential::Signed(signature);
     }
-    let response = match http.gateway.admit(&attempt, None).await {
+    let response = match http.gateway.access.admit(&attempt, None).await {
         Ok(identity) => run_as(&http, identity, rule, Protocol::Http, request, next).await,
         Err(status) => Err(status),
     };
@@ -73,7 +73,7 @@ pub async fn authorize_grpc(
         address: client.or(connection.map(|address| address.ip())),
         ..attempt_of(rule, headers)
     };
-    let response = match http.gateway.admit(&attempt, text(headers, "grpc-timeout")).await {
+    let response = match http.gateway.access.admit(&attempt, text(headers, "grpc-timeout")).await {
         Ok(identity) => run_as(&http, identity, rule, Protocol::Grpc, request, next).await,
         Err(status) => Err(status),
     };

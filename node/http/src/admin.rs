@@ -134,7 +134,7 @@ pub(super) async fn act(
 
 async fn config(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
     let context = call.read_context(&query);
-    Ok(ok(&Config::new(&http.gateway.read_settings(&context).await?)))
+    Ok(ok(&Config::new(&http.gateway.settings.read_settings(&context).await?)))
 }
 
 async fn set_config(State(http): State<HttpState>, request: Request) -> Answer {
@@ -144,7 +144,7 @@ async fn set_config(State(http): State<HttpState>, request: Request) -> Answer {
     fields.end()?;
     let (expected_version, author) = (sent.expect_version, Some(sent.author.into()));
     let request = wire::SetSettingsRequest { expected_version, changes, author, lists };
-    Ok(ok(&Config::new(&http.gateway.change_settings(&context, request).await?)))
+    Ok(ok(&Config::new(&http.gateway.settings.change_settings(&context, request).await?)))
 }
 
 /// What `set` asks to change: a number, a flag or a list for each key, and null for its default.
@@ -207,19 +207,20 @@ fn items_of(key: &str, value: Value) -> Option<Vec<String>> {
 
 async fn history(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
     let context = call.read_context(&query);
-    let history = http.gateway.read_settings_history(&context).await?.into_inner();
+    let history = http.gateway.settings.read_settings_history(&context).await?.into_inner();
     Ok(ok(&ConfigHistory::new(&history.versions)))
 }
 
 async fn trail(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
     let limit = query.number("limit").unwrap_or(TRAIL_DEFAULT);
-    let trail = http.gateway.read_audit_log(&call.read_context(&query), limit).await?.into_inner();
+    let trail =
+        http.gateway.settings.read_audit_log(&call.read_context(&query), limit).await?.into_inner();
     Ok(ok(&AuditLog::new(&trail.records)))
 }
 
 /// What every member finds about itself, as far as they answer.
 async fn findings(State(http): State<HttpState>, call: HttpRequest) -> Answer {
-    let examined = http.gateway.diagnose_all(&call.context()).await;
+    let examined = http.gateway.diagnostics.diagnose_all(&call.context()).await;
     Ok(ok(&Findings::new(&examined[0], &examined)))
 }
 
@@ -238,8 +239,8 @@ async fn set_paused(http: &HttpState, request: Request, paused: bool) -> Answer 
     let value = wire::SettingValue { value: Some(wire::setting_value::Value::Flag(paused)) };
     let changes = vec![wire::SettingChange { key: PAUSED.to_owned(), value: Some(value) }];
     let request = wire::SetSettingsRequest { changes, author, ..Default::default() };
-    http.gateway.change_settings(&context, request).await?;
-    Ok(ok(&Queue::new(&http.gateway.read_queue(&context).await?)))
+    http.gateway.settings.change_settings(&context, request).await?;
+    Ok(ok(&Queue::new(&http.gateway.jobs.read_queue(&context).await?)))
 }
 
 async fn drain(State(http): State<HttpState>, node: Path<String>, request: Request) -> Answer {
@@ -265,7 +266,7 @@ async fn set_draining(http: &HttpState, node: &str, request: Request, draining: 
         author,
         ..wire::SetMemberRequest::default()
     };
-    let member = http.gateway.change_member(&context, request).await?;
+    let member = http.gateway.members.change_member(&context, request).await?;
     Ok(ok(&Member::new(&member)))
 }
 
@@ -274,6 +275,6 @@ async fn transfer_leader(State(http): State<HttpState>, request: Request) -> Ans
     let sent = TransferLeaderRequest::read(&mut fields);
     let (node, author) = (sent.to.unwrap_or(0), Some(sent.author.into()));
     fields.end()?;
-    let moved = http.gateway.transfer_leadership(&context, node, author).await?;
+    let moved = http.gateway.members.transfer_leadership(&context, node, author).await?;
     Ok(ok(&Leader::new(moved.leader)))
 }

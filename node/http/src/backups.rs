@@ -33,15 +33,15 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn list(State(http): State<HttpState>, call: HttpRequest) -> Response {
-    let (storage, directory) = http.gateway.read_all_backups(&call.context()).await;
-    ok(&Backups::new(http.gateway.raft_status().node.0, &storage, &directory))
+    let (storage, directory) = http.gateway.backups.read_all_backups(&call.context()).await;
+    ok(&Backups::new(http.gateway.replica.raft_status().node.0, &storage, &directory))
 }
 
 async fn start(State(http): State<HttpState>, request: Request) -> Result<Response, Problem> {
     let (mut fields, context) = act(&http, request).await?;
     let is_full = BackupRequest::read(&mut fields).full.unwrap_or(false);
     fields.end()?;
-    let backup = http.gateway.back_up_to_storage(&context, is_full).await?;
+    let backup = http.gateway.backups.back_up_to_storage(&context, is_full).await?;
     let status = if backup.is_some() { StatusCode::CREATED } else { StatusCode::ACCEPTED };
     Ok(reply(status, &StartedBackup::new(backup.as_ref())))
 }

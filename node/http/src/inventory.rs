@@ -33,7 +33,7 @@ async fn inventory(
         registered_only: query.says("registered"),
         without_node: query.number("without").unwrap_or(0),
     };
-    Ok(ok(&Inventory::new(&http.gateway.read_inventory(&call.context(), request).await?)))
+    Ok(ok(&Inventory::new(&http.gateway.inventory.read_inventory(&call.context(), request).await?)))
 }
 
 /// Returns the registered items if the query asks for `holders`, and none otherwise.
@@ -46,5 +46,5 @@ pub(super) async fn holders(
         return Ok(Vec::new());
     }
     let request = wire::GetInventoryRequest { registered_only: true, without_node: 0 };
-    Ok(http.gateway.read_inventory(context, request).await?.items)
+    Ok(http.gateway.inventory.read_inventory(context, request).await?.items)
 }

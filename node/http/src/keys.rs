@@ -66,12 +66,12 @@ pub(super) fn role() -> Schema {
 }
 
 async fn who_am_i(State(http): State<HttpState>, call: HttpRequest) -> Response {
-    let caller = http.gateway.read_identity(&call.context());
+    let caller = http.gateway.access.read_identity(&call.context());
     uncached(ok(&Caller::new(&caller)))
 }
 
 async fn list(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
-    let listed = http.gateway.read_keys(&call.read_context(&query)).await?;
+    let listed = http.gateway.access.read_keys(&call.read_context(&query)).await?;
     Ok(ok(&Keys::new(&listed.keys, &listed.anonymous)))
 }
 
@@ -91,10 +91,10 @@ async fn create(State(http): State<HttpState>, request: Request) -> Answer {
     };
     fields.end()?;
     let created = if request.role == WORKER_ROLE {
-        let created = http.gateway.generate_worker_token(&context, request).await;
+        let created = http.gateway.access.generate_worker_token(&context, request).await;
         created.map(|(key, token)| NewKey::new(&key, token.key(), Some(token.encode())))
     } else {
-        let created = http.gateway.generate_key(&context, request).await;
+        let created = http.gateway.access.generate_key(&context, request).await;
         created.map(|(key, secret)| NewKey::new(&key, secret, None))
     };
     Ok(uncached(reply(StatusCode::CREATED, &created.map_err(as_conflict)?)))
@@ -108,7 +108,7 @@ async fn revoke(
 ) -> Answer {
     csrf::check_name(&http, &headers)?;
     let request = wire::RevokeKeyRequest { name, ..Default::default() };
-    Ok(ok(&Key::new(&http.gateway.remove_key(&call.context(), request).await?)))
+    Ok(ok(&Key::new(&http.gateway.access.remove_key(&call.context(), request).await?)))
 }
 
 /// Makes a taken name a 409. Elsewhere, ALREADY_EXISTS means a reused idempotency key.

@@ -146,7 +146,7 @@ async fn measured(State(http): State<HttpState>, request: Request, next: Next) -
     let mut response = next.run(request).await;
     let answer = Answer { method, api, status: response.status().as_u16() };
     http.gateway.metrics().answered(&answer, http.gateway.clock().now().saturating_sub(begun));
-    let node = http.gateway.raft_status().node.0;
+    let node = http.gateway.replica.raft_status().node.0;
     response.headers_mut().insert(HeaderName::from_static("x-served-by"), HeaderValue::from(node));
     response
 }

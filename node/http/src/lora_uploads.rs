@@ -45,7 +45,9 @@ async fn check(State(http): State<HttpState>, query: Query, request: Request) ->
     let mut asked = read_upload(&http, &query, &request)?;
     asked.bytes = query.number("bytes").ok_or_else(|| missing("bytes", "the file's length"))?;
     let (call, head) = HttpRequest::read_without_images(&http, request, HEAD_BYTES_MAX).await?;
-    Ok(ok(&LoraEntry::new(&http.gateway.check_lora_upload(&call.context(), asked, head).await?)))
+    Ok(ok(&LoraEntry::new(
+        &http.gateway.adapters.check_lora_upload(&call.context(), asked, head).await?,
+    )))
 }
 
 async fn upload(State(http): State<HttpState>, query: Query, request: Request) -> Answer {
@@ -55,7 +57,7 @@ async fn upload(State(http): State<HttpState>, query: Query, request: Request) -
     asked.bytes = length.ok_or_else(|| missing("Content-Length", "the file's length"))?;
     // The gateway reports a stream that ends early.
     let chunks = body.into_data_stream().scan((), |(), chunk| ready(chunk.ok()));
-    let listed = http.gateway.upload_lora(&call.context(), asked, chunks).await?;
+    let listed = http.gateway.adapters.upload_lora(&call.context(), asked, chunks).await?;
     Ok(ok(&Loras::new(&listed.loras)))
 }
 

@@ -74,7 +74,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
     let context = call.context();
-    let models = http.gateway.read_models(&context).await?;
+    let models = http.gateway.models.read_models(&context).await?;
     let items = holders(&http, &context, &query).await?;
     Ok(ok(&ModelRegistry::new(&models, &http.links(&call.identity)).with_holders(&items)))
 }
@@ -98,7 +98,7 @@ async fn start(State(http): State<HttpState>, request: Request) -> Answer {
     };
     fields.end()?;
     Ok(ok(&ModelRegistry::new(
-        &http.gateway.start_rollout(&context, request).await?,
+        &http.gateway.models.start_rollout(&context, request).await?,
         &http.links(&context.principal.identity),
     )))
 }
@@ -108,7 +108,7 @@ async fn promote(State(http): State<HttpState>, request: Request) -> Answer {
     let (rollout, author) = rollout_action(fields)?;
     let request = wire::PromoteRolloutRequest { rollout, author };
     Ok(ok(&ModelRegistry::new(
-        &http.gateway.promote_rollout(&context, request).await?,
+        &http.gateway.models.promote_rollout(&context, request).await?,
         &http.links(&context.principal.identity),
     )))
 }
@@ -118,13 +118,13 @@ async fn roll_back(State(http): State<HttpState>, request: Request) -> Answer {
     let (rollout, author) = rollout_action(fields)?;
     let request = wire::RollBackRequest { rollout, request_id: request_id(&http), author };
     Ok(ok(&ModelRegistry::new(
-        &http.gateway.roll_back(&context, request).await?,
+        &http.gateway.models.roll_back(&context, request).await?,
         &http.links(&context.principal.identity),
     )))
 }
 
 async fn loras(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
-    let listed = http.gateway.read_loras(&call.context(), query.says("refresh")).await?;
+    let listed = http.gateway.adapters.read_loras(&call.context(), query.says("refresh")).await?;
     let items = holders(&http, &call.context(), &query).await?;
     Ok(ok(&Loras::new(&listed.loras).with_holders(&items)))
 }

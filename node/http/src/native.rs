@@ -129,7 +129,7 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     let waits = sent.wait.unwrap_or(false);
     // The prompt of a pool's job is not interpreted, so this node must know the pool by now.
     let model = sent.model_version.as_deref().unwrap_or_default();
-    http.gateway.find_pool(&call.context(), model).await;
+    http.gateway.models.find_pool(&call.context(), model).await;
     let mut order = generate_request(&http, sent, &mut fields);
     // A proxy gives each of a client's retries a new request id, which would conflict with the job's id.
     let key = if order.job.job_id.is_empty() { call.key(&body) } else { call.idempotency_key() };
@@ -137,11 +137,11 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     fields.end()?;
     drop(body);
     if control_image.is_some() || given.image.is_some() {
-        http.gateway.check_key_limits(&call.context(), &order).await?;
+        http.gateway.admission.check_key_limits(&call.context(), &order).await?;
     }
     http.attach_control_image(&call, control_image, &mut order.image).await?;
     order.image.source = http.source_of(&mut call, "image", given, &order.image).await?;
-    let accepted = http.gateway.submit_images(&call.context(), order).await?;
+    let accepted = http.gateway.submissions.submit_images(&call.context(), order).await?;
     respond_to_submission(&http, &call, &accepted, waits).await
 }
 
@@ -152,17 +152,20 @@ async fn respond_to_submission(
     accepted: &wire::SubmitReply,
     waits: bool,
 ) -> Answer {
-    http.gateway.asked_alone(accepted);
+    http.gateway.jobs.asked_alone(accepted);
     let id = accepted.job_id.clone();
     let (status, told) = if waits {
         // Whoever submits a job by its own name asked for the job, and waiting is a convenience.
         (
             StatusCode::OK,
-            succeeded(http, http.end_of(call, accepted, http.gateway.waiter(&id, false)).await?)?,
+            succeeded(
+                http,
+                http.end_of(call, accepted, http.gateway.jobs.waiter(&id, false)).await?,
+            )?,
         )
     } else {
-        http.gateway.catch_up(atelier_state::LogIndex(accepted.log_index)).await;
-        let job = http.gateway.read_job_locally(&call.context(), &id).await;
+        http.gateway.replica.catch_up(atelier_state::LogIndex(accepted.log_index)).await;
+        let job = http.gateway.jobs.read_job_locally(&call.context(), &id).await;
         // The job is accepted, whether or not this peer knows it by now.
         let unseen = || wire::Job {
             job_id: id.clone(),
@@ -195,7 +198,7 @@ fn generate_request(http: &HttpState, sent: JobRequest, fields: &mut Fields) -> 
     job.tenant = sent.tenant.unwrap_or_default();
     job.webhook = sent.webhook.unwrap_or_default();
     job.max_runtime_s = sent.max_runtime_s.unwrap_or(0);
-    job.model_version = http.gateway.version_named(&sent.model_version.unwrap_or_default());
+    job.model_version = http.gateway.models.version_named(&sent.model_version.unwrap_or_default());
     request.guidance = sent.guidance.map(|scale| scale as f32);
     http.interpret_with_prompt(fields, &mut request);
     request
@@ -207,7 +210,7 @@ async fn one(
     call: HttpRequest,
     query: Query,
 ) -> Answer {
-    let found = http.gateway.read_job(&call.read_context(&query), &job_id).await?;
+    let found = http.gateway.jobs.read_job(&call.read_context(&query), &job_id).await?;
     let mut response = ok(&Job::with_events_url(&found, &http.links(&call.identity)));
     tell_job(&http, &found, response.headers_mut());
     Ok(response)
@@ -218,7 +221,8 @@ async fn cancel(
     Path(job_id): Path<String>,
     call: HttpRequest,
 ) -> Answer {
-    let cancelled = http.gateway.cancel(&call.context(), &job_id, CancelCause::Requested).await?;
+    let cancelled =
+        http.gateway.jobs.cancel(&call.context(), &job_id, CancelCause::Requested).await?;
     Ok(ok(&Job::with_events_url(&cancelled, &http.links(&call.identity))))
 }
 
@@ -229,7 +233,7 @@ async fn keep(
     call: HttpRequest,
 ) -> Answer {
     let request = wire::KeepJobRequest { job_id, undo: method == Method::DELETE };
-    let kept = http.gateway.set_keep(&call.context(), &request).await?;
+    let kept = http.gateway.archive.set_keep(&call.context(), &request).await?;
     Ok(ok(&Job::with_events_url(&kept, &http.links(&call.identity))))
 }
 
@@ -238,7 +242,7 @@ async fn retry(
     Path(job_id): Path<String>,
     call: HttpRequest,
 ) -> Answer {
-    let accepted = http.gateway.retry(&call.context(), &job_id).await?;
+    let accepted = http.gateway.submissions.retry(&call.context(), &job_id).await?;
     let body = AcceptedJob::new(&accepted.job_id, accepted.log_index);
     let mut response = reply(StatusCode::ACCEPTED, &body);
     headers::put(response.headers_mut(), "x-job-id", &accepted.job_id);
@@ -271,17 +275,17 @@ async fn all_events(State(http): State<HttpState>, call: HttpRequest, query: Que
 }
 
 async fn cluster(State(http): State<HttpState>, call: HttpRequest) -> Answer {
-    let status = http.gateway.read_status(&call.context()).await?;
+    let status = http.gateway.members.read_status(&call.context()).await?;
     let takes = takes(&http, status.features).await;
-    Ok(ok(&Cluster::new(&status, &http.gateway.active_model(), takes)))
+    Ok(ok(&Cluster::new(&status, &http.gateway.models.active_model(), takes)))
 }
 
 async fn capabilities(State(http): State<HttpState>) -> Answer {
-    Ok(ok(&takes(&http, http.gateway.read_features().await).await))
+    Ok(ok(&takes(&http, http.gateway.models.read_features().await).await))
 }
 
 async fn takes(http: &HttpState, feature_level: u32) -> Takes {
-    let model = http.gateway.drawer().await;
+    let model = http.gateway.adapters.drawer().await;
     // The defaults are 0 until a node has loaded a model.
     let known = |default: u32| (default > 0).then_some(default);
     let has_options = feature_level >= features::JOB_OPTIONS;
@@ -289,25 +293,25 @@ async fn takes(http: &HttpState, feature_level: u32) -> Takes {
         let usable = if has_options { choices } else { &choices[..1] };
         usable.iter().map(|choice| choice.name.to_owned()).collect()
     };
-    let controlnets = http.gateway.controlnets().controlnets;
+    let controlnets = http.gateway.adapters.controlnets().controlnets;
     let digests =
         controlnets.iter().filter_map(|it| Some((it.name.clone(), it.file.clone()?.digest)));
-    let (retention_age, retention_jobs) = http.gateway.retention();
+    let (retention_age, retention_jobs) = http.gateway.jobs.retention();
     Takes {
-        paused: http.gateway.is_paused(),
+        paused: http.gateway.jobs.is_paused(),
         retention_age_s: retention_age.as_secs(),
         retention_jobs,
-        model: Some(http.gateway.active_model()).filter(|label| !label.is_empty()),
-        version_names: http.gateway.version_names(),
+        model: Some(http.gateway.models.active_model()).filter(|label| !label.is_empty()),
+        version_names: http.gateway.models.version_names(),
         controlnet_digests: digests.collect(),
         samplers: names(&SAMPLERS),
         schedulers: names(&SCHEDULERS),
         controlnets: controlnets.into_iter().map(|it| it.name).collect(),
         upscale: has_options,
-        noise: http.gateway.default_noise().to_owned(),
+        noise: http.gateway.models.default_noise().to_owned(),
         image: feature_level >= features::INPUT_IMAGES,
-        keep: http.gateway.can_keep(),
-        stars: http.gateway.uses_stars(),
+        keep: http.gateway.archive.can_keep(),
+        stars: http.gateway.archive.uses_stars(),
         guidance: model.guided,
         width: known(model.width),
         height: known(model.height),
@@ -320,7 +324,7 @@ async fn takes(http: &HttpState, feature_level: u32) -> Takes {
 
 async fn queue(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
     let context = call.read_context(&query);
-    Ok(ok(&Queue::new(&http.gateway.read_queue(&context).await?)))
+    Ok(ok(&Queue::new(&http.gateway.jobs.read_queue(&context).await?)))
 }
 
 fn invalid(field: &str, reason: &str) -> Problem {

@@ -47,7 +47,7 @@ pub(super) fn pool_name() -> Schema {
 }
 
 async fn list(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
-    let listed = http.gateway.read_pools(&call.read_context(&query)).await?;
+    let listed = http.gateway.pools.read_pools(&call.read_context(&query)).await?;
     Ok(ok(&Pools::new(&listed.into_inner())))
 }
 
@@ -57,7 +57,7 @@ async fn add(State(http): State<HttpState>, Path(name): Path<String>, request: R
     fields.end()?;
     let (protocol, author) = (sent.protocol.unwrap_or_default(), Some(sent.author.into()));
     let request = wire::AddPoolRequest { name, protocol, author };
-    Ok(ok(&Pool::new(&http.gateway.create_pool(&context, request).await?)))
+    Ok(ok(&Pool::new(&http.gateway.pools.create_pool(&context, request).await?)))
 }
 
 async fn remove(
@@ -67,5 +67,5 @@ async fn remove(
 ) -> Answer {
     csrf::check_name(&http, &call.headers)?;
     let request = wire::RemovePoolRequest { name, author: None };
-    Ok(ok(&Pool::new(&http.gateway.delete_pool(&call.context(), request).await?)))
+    Ok(ok(&Pool::new(&http.gateway.pools.delete_pool(&call.context(), request).await?)))
 }

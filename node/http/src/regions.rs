@@ -20,6 +20,6 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn read(State(http): State<HttpState>, call: HttpRequest) -> Result<Response, Problem> {
-    let reply = http.gateway.read_regions(&call.context()).await?;
+    let reply = http.gateway.regions.read_regions(&call.context()).await?;
     Ok(ok(&Regions::new(&reply)))
 }

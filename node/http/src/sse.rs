@@ -105,7 +105,8 @@ pub(super) async fn events(
         let after_index = last_event(&call);
         let job_id = job_id.clone();
         let request = wire::WatchRequest { job_id, after_index, previews };
-        let events = http.gateway.watch_job(&call.context(), &request, WatchUntil::Leaving).await?;
+        let events =
+            http.gateway.jobs.watch_job(&call.context(), &request, WatchUntil::Leaving).await?;
         streams
             .push(told(events, Teller::new(together.clone(), heard, http.links(&call.identity))));
     }
@@ -116,7 +117,7 @@ pub(super) async fn events(
 /// Whether the client has heard the last event of these jobs. That they have ended is looked up, since it may have
 /// heard the last one of others.
 fn has_told_all(http: &HttpState, call: &HttpRequest, job_ids: &[String]) -> bool {
-    let has_ended = |id: &String| http.gateway.has_ended(&call.identity, id);
+    let has_ended = |id: &String| http.gateway.jobs.has_ended(&call.identity, id);
     let number = call.header("last-event-id").and_then(|id| id.rsplit('-').next());
     number == Some(END) && job_ids.iter().all(has_ended)
 }

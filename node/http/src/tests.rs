@@ -282,7 +282,7 @@ async fn an_answer_waits_for_room_and_a_small_one_needs_none() {
     let digest =
         door.gateway.artifact_store().put(Bytes::from(vec![7; 200_000])).await.expect("kept");
     let path = format!("/api/v1/artifacts/{digest}");
-    let (reading, clock) = (door.gateway.response_budget(), door.gateway.clock().clone());
+    let (reading, clock) = (door.gateway.requests.response_budget(), door.gateway.clock().clone());
     let half = 256 * 1024 * 1024;
     let others = ["one", "another"].map(|caller| reading.room_now(caller, half).expect("free"));
     let told = door.get(&path).await;

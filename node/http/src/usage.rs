@@ -42,7 +42,7 @@ async fn usage(
         tenant: query.get("tenant").unwrap_or_default().to_owned(),
         daily: query.says("daily"),
     };
-    let reply = http.gateway.read_usage(&call.read_context(&query), request).await?;
+    let reply = http.gateway.usage.read_usage(&call.read_context(&query), request).await?;
     Ok(ok(&Usage::new(&reply.into_inner())))
 }
 
@@ -53,8 +53,8 @@ async fn scaling(
 ) -> Result<Response, Problem> {
     let pool = query.get("pool").unwrap_or_default();
     let signal = match pool {
-        "" => http.gateway.read_scaling(&call.context()).await?,
-        pool => http.gateway.pool_scaling(pool).await?,
+        "" => http.gateway.usage.read_scaling(&call.context()).await?,
+        pool => http.gateway.usage.pool_scaling(pool).await?,
     };
     Ok(ok(&Scaling::new(&signal, pool)))
 }

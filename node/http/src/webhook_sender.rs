@@ -26,7 +26,7 @@ const TIMESTAMP_MS_MAX: u64 = 253_402_300_799_999;
 /// Safe. The next leader repeats the attempts that were not recorded.
 pub async fn deliver_webhooks(http: HttpState, line: Option<Line>) {
     let sender = HttpSender { http, line, client: OnceCell::new() };
-    sender.http.gateway.deliver_webhooks(&sender).await;
+    sender.http.gateway.webhooks.deliver_webhooks(&sender).await;
 }
 
 struct HttpSender {

@@ -1,7 +1,7 @@
 //! A request for images, as every interface hands it over.
 //!
-//! Transports only fill in its fields. `Gateway::interpret` gives them their meaning, and
-//! `Gateway::resolve` turns the result into a job.
+//! Transports only fill in its fields. `Resolver::interpret` gives them their meaning, and
+//! `Resolver::resolve` turns the result into a job.
 
 use crate::messages::{warning, warnings};
 use crate::or_default;

@@ -418,7 +418,7 @@ async fn only_a_fault_of_the_server_counts_as_internal() {
     for code in (1..=16).map(tonic::Code::from) {
         let gateway = crate::testing::world().gateway;
         let failing = async { Err::<(), _>(tonic::Status::new(code, "")) };
-        gateway.requests.measured(&context, "Submit", failing).await.unwrap_err();
+        gateway.requests.measured(&context, "Submit", failing).await.expect_err("it fails");
 
         let is_internal = rendered(gateway.metrics()).contains(r#"outcome="internal""#);
         assert_eq!(
@@ -433,7 +433,8 @@ async fn only_a_fault_of_the_server_counts_as_internal() {
 fn the_alert_on_failed_requests_names_rpcs_and_covers_every_submission() {
     use prost::Message;
 
-    let contract = prost_types::FileDescriptorSet::decode(atelier_proto::DESCRIPTORS).unwrap();
+    let contract =
+        prost_types::FileDescriptorSet::decode(atelier_proto::DESCRIPTORS).expect("descriptors");
     let files = contract.file.iter().filter(|file| file.package() == "atelier.client.v1");
     let rpcs: Vec<_> = files.flat_map(|file| &file.service).flat_map(|it| &it.method).collect();
 
@@ -442,7 +443,7 @@ fn the_alert_on_failed_requests_names_rpcs_and_covers_every_submission() {
         rules.split("atelier_request_duration_seconds_count{api=~\"").skip(1).collect();
     assert_eq!(selectors.len(), 2, "the failed requests, and all of them");
     for selector in selectors {
-        let labels: Vec<_> = selector.split('"').next().unwrap().split('|').collect();
+        let labels: Vec<_> = selector.split('"').next().expect("a label").split('|').collect();
         for label in &labels {
             assert!(rpcs.iter().any(|rpc| rpc.name() == *label), "{label} is no RPC");
         }

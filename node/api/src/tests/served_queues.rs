@@ -70,5 +70,5 @@ async fn the_memory_limit_of_image_jobs_refuses_no_request() {
     let order =
         crate::RelayOrder { model: "chat".to_owned(), path: "", priority: None, deadline_s: 0 };
     let context = crate::RequestContext::new(crate::Principal::default());
-    assert!(Arc::new(world.gateway).open_relay(context, order).await.is_ok());
+    assert!(world.gateway.served.open_relay(context, order).await.is_ok());
 }

@@ -5,6 +5,7 @@ use super::tenants::keyed;
 use super::*;
 use crate::webhooks::{Event, Rejection, Sender};
 use atelier_auth::Identity;
+use atelier_ports::testing::{ScriptedClock, StillClock};
 use atelier_state::auth::{AuthChange, Role};
 use atelier_state::webhooks::Failure;
 use atelier_state::{CancelCause, ChangeAuth, Fail, features};
@@ -30,23 +31,6 @@ impl Sender for Receiver {
     }
 }
 
-/// A clock whose wall time advances too.
-struct WallClock(TokioClock);
-
-impl Clock for WallClock {
-    fn now(&self) -> Duration {
-        self.0.now()
-    }
-
-    fn wall_ms(&self) -> u64 {
-        self.0.wall_ms() + self.now().as_millis() as u64
-    }
-
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        self.0.sleep(duration)
-    }
-}
-
 /// Runs the loop as a new leader, and returns the seconds of the attempts to URLs with an ending.
 async fn deliver_for(world: &World, seconds: u64) -> impl Fn(&str) -> Vec<u64> + use<> {
     let receiver = Receiver(Instant::now(), Mutex::default());
@@ -69,7 +53,7 @@ async fn allowing(urls: &[&str]) -> World {
     let mut world = world();
     world
         .gateway
-        .reconfigure(|parts| parts.clock = Arc::new(WallClock(TokioClock(Instant::now()))));
+        .reconfigure(|parts| parts.clock = Arc::new(ScriptedClock::running(StillClock.wall_ms())));
     world.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level: features::WEBHOOKS })]);
     let key = keyed(Role::Generate, "ada").principal.identity.key().map(|key| (**key).clone());
     let (change, author) = (AuthChange::Create(key.expect("a key")), Author::default());

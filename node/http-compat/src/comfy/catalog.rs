@@ -40,8 +40,8 @@ async fn catalog(
     call: &HttpRequest,
     pool: &str,
 ) -> Result<Arc<Catalog>, Refusal> {
-    let pool = http.gateway.comfy_pool(&call.context(), pool).await?;
-    Ok(http.gateway.pool_catalog(&pool).await?)
+    let pool = http.gateway.pools.comfy_pool(&call.context(), pool).await?;
+    Ok(http.gateway.catalogs.pool_catalog(&pool).await?)
 }
 
 async fn classes(State(http): State<HttpState>, place: Place, call: HttpRequest) -> Answer {

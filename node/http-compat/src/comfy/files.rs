@@ -44,9 +44,9 @@ async fn view(
     let (name, context) = (query.get("filename").ok_or_else(missing)?, call.context());
     // `Query` has refused any other value.
     debug_assert!(query.get("channel").is_none_or(|channel| channel == "rgba"));
-    let file = http.gateway.find_named_file(&context, name).await?;
+    let file = http.gateway.comfy.find_named_file(&context, name).await?;
     http.take_room(&open, file.bytes).await?;
-    let bytes = http.gateway.read_named_file(&context, &file).await?;
+    let bytes = http.gateway.comfy.read_named_file(&context, &file).await?;
     // From the bytes and never from the name: no type of that function is one that a browser runs.
     let (media_type, tag) = (media_type(&bytes).to_owned(), file.digest.to_string());
     Ok(artifact::serve(Entity { bytes, media_type, tag }, &call.headers))
@@ -56,8 +56,9 @@ async fn view(
 async fn upload(State(http): State<HttpState>, place: Place, request: Request) -> Answer {
     let (call, mut parts) = Parts::read(&http, request).await?;
     let context = call.context();
-    http.gateway.comfy_pool(&context, &place.pool).await?;
+    http.gateway.pools.comfy_pool(&context, &place.pool).await?;
     let content = parts.picture("image")?.ok_or_else(|| invalid("image", "a file"))?;
-    let input = http.gateway.put_prompt_input(&context, &parts.image_file_name, content).await?;
+    let input =
+        http.gateway.comfy.put_prompt_input(&context, &parts.image_file_name, content).await?;
     Ok(ok(&json!({ "name": input.name, "subfolder": "", "type": "input" })))
 }

@@ -67,8 +67,9 @@ async fn submit(State(http): State<HttpState>, place: Place, request: Request) -
     csrf::check_workflow_origin(&http, &request)?;
     let (call, body) = HttpRequest::read_without_images(&http, request, REQUEST_BYTES_MAX).await?;
     let (context, key) = (call.context(), call.key(&body)?.unwrap_or_default());
-    let request = http.gateway.read_workflow(&context, body).await?;
-    let (reply, prompt) = http.gateway.submit_prompt(&context, &place.pool, key, request).await?;
+    let request = http.gateway.pools.read_workflow(&context, body).await?;
+    let (reply, prompt) =
+        http.gateway.comfy.submit_prompt(&context, &place.pool, key, request).await?;
     let mut response =
         ok(&json!({ "prompt_id": prompt.id, "number": prompt.number, "node_errors": {} }));
     put(response.headers_mut(), "x-job-id", &reply.job_id);
@@ -77,11 +78,13 @@ async fn submit(State(http): State<HttpState>, place: Place, request: Request) -
 }
 
 async fn count(State(http): State<HttpState>, place: Place, call: HttpRequest) -> Answer {
-    Ok(ok(&render::remaining(http.gateway.count_prompts(&call.context(), &place.pool).await?)))
+    Ok(ok(&render::remaining(
+        http.gateway.comfy.count_prompts(&call.context(), &place.pool).await?,
+    )))
 }
 
 async fn queue(State(http): State<HttpState>, place: Place, call: HttpRequest) -> Answer {
-    let queue = http.gateway.read_prompt_queue(&call.context(), &place.pool).await?;
+    let queue = http.gateway.comfy.read_prompt_queue(&call.context(), &place.pool).await?;
     Ok(beside(move || ok(&render::queue(&queue))).await?)
 }
 
@@ -95,19 +98,20 @@ async fn history(
     page.prompt_id = place.item.or(query.get("prompt_id").map(str::to_owned));
     page.max_items = query.number("max_items");
     page.offset = query.number("offset");
-    let history = http.gateway.read_prompt_history(&call.context(), &place.pool, page).await?;
+    let history =
+        http.gateway.comfy.read_prompt_history(&call.context(), &place.pool, page).await?;
     Ok(beside(move || ok(&render::history(&history))).await?)
 }
 
 async fn dequeue(State(http): State<HttpState>, place: Place, request: Request) -> Answer {
     let (call, body) = read_object(&http, request).await?;
-    http.gateway.dequeue_prompts(&call.context(), &place.pool, chosen(body)?).await?;
+    http.gateway.comfy.dequeue_prompts(&call.context(), &place.pool, chosen(body)?).await?;
     Ok(Response::default())
 }
 
 async fn delete(State(http): State<HttpState>, place: Place, request: Request) -> Answer {
     let (call, body) = read_object(&http, request).await?;
-    http.gateway.delete_prompts(&call.context(), &place.pool, chosen(body)?).await?;
+    http.gateway.comfy.delete_prompts(&call.context(), &place.pool, chosen(body)?).await?;
     Ok(Response::default())
 }
 
@@ -118,7 +122,7 @@ async fn interrupt(State(http): State<HttpState>, place: Place, request: Request
         Value::String(id) => Some(id).filter(|id| !id.is_empty()),
         _ => return Err(invalid("prompt_id", "a string").into()),
     };
-    http.gateway.interrupt_prompts(&call.context(), &place.pool, id).await?;
+    http.gateway.comfy.interrupt_prompts(&call.context(), &place.pool, id).await?;
     Ok(Response::default())
 }
 

@@ -64,13 +64,14 @@ async fn open(
         Problem::new(StatusCode::BAD_REQUEST, "invalid_argument", text)
     })?;
     let client_id = match query.get("clientId").unwrap_or_default() {
-        "" => format!("{:032x}", http.gateway.new_job_id().0),
+        "" => format!("{:032x}", http.gateway.admission.new_job_id().0),
         id if id.len() <= CLIENT_ID_BYTES_MAX => id.to_owned(),
         _ => {
             return Err(invalid("clientId", &format!("at most {CLIENT_ID_BYTES_MAX} bytes")).into());
         }
     };
-    let events = http.gateway.follow_prompts(&call.context(), &place.pool, &client_id).await?;
+    let events =
+        http.gateway.comfy.follow_prompts(&call.context(), &place.pool, &client_id).await?;
     let upgrade = upgrade
         .read_buffer_size(4 * 1024)
         .write_buffer_size(0)
@@ -109,7 +110,7 @@ impl Session {
                 // After a close frame, the next read sends the reply and ends the stream.
                 message = self.socket.recv() => {
                     if let Message::Pong(_) | Message::Close(_) = message?.ok()? {
-                        self.http.gateway.note_ends_delivered(self.unacknowledged.drain(..));
+                        self.http.gateway.comfy.note_ends_delivered(self.unacknowledged.drain(..));
                     }
                 }
                 () = &mut ping => {
@@ -180,7 +181,7 @@ impl Session {
     async fn close(&mut self, status: &Status) -> Option<()> {
         let code = match status.code() {
             Code::Unauthenticated | Code::PermissionDenied => close_code::POLICY,
-            _ if self.http.gateway.is_closing() => close_code::AWAY,
+            _ if self.http.gateway.requests.is_closing() => close_code::AWAY,
             _ => close_code::AGAIN,
         };
         let reason = status.message();

@@ -127,7 +127,7 @@ fn answer(
     });
     wire::ModelInferResponse {
         model_name: request.model_name.clone(),
-        model_version: version_of(&http.gateway.model_of(job)),
+        model_version: version_of(&http.gateway.models.model_of(job)),
         id: request.id.clone(),
         outputs: chosen([image, seed], wanted),
         raw_output_contents: raw,

@@ -66,7 +66,7 @@ impl Edit {
             let control_image = source::picture(&mut fields, "control_image");
             let edit = Edit { control_image, ..Edit::new(name, image, mask, &mut fields) };
             // Only the hash is held while the job runs.
-            let hash = http.gateway.beside(move || Ok(blake3::hash(&body))).await?;
+            let hash = http.gateway.requests.beside(move || Ok(blake3::hash(&body))).await?;
             return Ok((call, edit, fields, Bytes::copy_from_slice(hash.as_bytes())));
         }
         let (call, mut parts) = Parts::read(http, request).await?;

@@ -94,10 +94,12 @@ async fn watched(
         previews: partials > 0,
     };
     let context = call.context();
-    let open = || http.gateway.watch_job(&context, &request, WatchUntil::Closing);
+    let open = || http.gateway.jobs.watch_job(&context, &request, WatchUntil::Closing);
     for _ in 1..OPENINGS_MAX {
         match open().await {
-            Err(status) if status.code() == Code::Unavailable && !http.gateway.is_closing() => {
+            Err(status)
+                if status.code() == Code::Unavailable && !http.gateway.requests.is_closing() =>
+            {
                 http.gateway.clock().sleep(AGAIN).await;
             }
             watch => return Ok(watch?),
@@ -122,7 +124,7 @@ impl Streaming {
 
     async fn tell(&mut self, event: wire::JobEvent) -> String {
         let Some(job) = event.job else { return ": alive\n\n".to_owned() };
-        if self.http.gateway.is_called_off(&job) {
+        if self.http.gateway.jobs.is_called_off(&job) {
             return match self.begin_again().await {
                 Ok(()) => ": begun again\n\n".to_owned(),
                 Err(problem) => self.fail(&problem),
@@ -173,7 +175,7 @@ impl Streaming {
         let mut text = String::new();
         for (at, png) in (0..).zip(self.http.pictures(&self.call, &job).await?) {
             let (name, size, format) = (self.name(COMPLETED), size_of(&png), self.form.format);
-            let infotext = self.http.gateway.image_parameters(&job, at, &png);
+            let infotext = self.http.gateway.jobs.image_parameters(&job, at, &png);
             let sent = format.of(&self.http, png, Some(&infotext)).await?;
             let mut data = common(&name, &job, size, &sent, format);
             data["usage"] = usage();

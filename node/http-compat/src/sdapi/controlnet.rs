@@ -30,7 +30,7 @@ const HARMLESS: &str = "low_vram lowvram processor_res pixel_perfect save_detect
 
 pub(super) fn routes() -> Vec<Route> {
     fn models(http: &HttpState) -> Vec<String> {
-        http.gateway.controlnets().controlnets.into_iter().map(|it| it.name).collect()
+        http.gateway.adapters.controlnets().controlnets.into_iter().map(|it| it.name).collect()
     }
     let model_list = async |State(http)| ok(&json!({ "model_list": models(&http) }));
     let types = async |State(http)| {
@@ -173,7 +173,7 @@ impl Unit {
                 let input = if is_map { flatten_map(&input) } else { flatten(&input) };
                 Ok::<_, Problem>(Picture::Sent(to_png(&frame.prepare(&input, resize).image)))
             };
-            image = http.gateway.beside(move || Ok(file.map(fit).transpose())).await??;
+            image = http.gateway.requests.beside(move || Ok(file.map(fit).transpose())).await??;
         }
         job.control = Some(control);
         http.attach_control_image(call, image, job).await

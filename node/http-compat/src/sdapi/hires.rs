@@ -102,7 +102,7 @@ impl Hires {
             }
         }
         let hires = Hires { frame, strength: params::strength(fields), order };
-        if http.gateway.has_options() && !reused.parameters.is_of_two_jobs() {
+        if http.gateway.models.has_options() && !reused.parameters.is_of_two_jobs() {
             params.order.image.upscale = hires.as_upscale(params, reused, drawer.steps);
         }
         Some(hires)
@@ -146,7 +146,7 @@ impl Hires {
         // A retry must find the jobs that its request got before the cluster was upgraded.
         let count = params.order.image.images;
         let key = part_key(&params.order, self.first_place(count), &(0..count));
-        if self.strength > 0.0 && http.gateway.is_key_taken(call.tenant(), &key) {
+        if self.strength > 0.0 && http.gateway.jobs.is_key_taken(call.tenant(), &key) {
             params.order.image.upscale = None;
         }
         if params.order.image.upscale.is_none() {
@@ -182,7 +182,8 @@ impl Hires {
             let scaled = self.scaled(http, params.frame(params.size), png).await?;
             let mut refined = None;
             if continues {
-                let (stored, _) = http.gateway.store_image(&call.context(), scaled.clone()).await?;
+                let (stored, _) =
+                    http.gateway.inputs.store_image(&call.context(), scaled.clone()).await?;
                 let order = self.order_of(params, &output, index, stored.digest);
                 let place = Place { offset: count + index, total };
                 let mut second = Drawn::of(http, call, &order, Some(place)).await?;
@@ -216,7 +217,7 @@ impl Hires {
         output.extras.extend((second.0 != first.0).then_some(("Hires prompt", second.0)));
         let negative = second.1.filter(|text| Some(text) != first.1.as_ref());
         output.extras.extend(negative.map(|text| ("Hires negative prompt", escaped(&text))));
-        if http.gateway.has_options() {
+        if http.gateway.models.has_options() {
             output.extras.extend(self.own_sampling(&params.order.image));
         }
         Ok(output)
@@ -246,7 +247,7 @@ impl Hires {
                 frame.prepare(&Finish::from(first).apply(image), Resize::Crop).image
             }))
         };
-        http.gateway.beside(work).await?
+        http.gateway.requests.beside(work).await?
     }
 
     fn order_of(

@@ -76,12 +76,12 @@ pub(super) fn warnings(http: &HttpState, fields: &mut Fields) -> Vec<wire::Warni
     };
     let model = metadata::checkpoint(fields);
     // The webui also continues with its own model if it lacks the named one.
-    if !metadata::is_ours(http, model) && http.gateway.pin_if_version(model).is_empty() {
-        let message = messages::checkpoint_replaced(model, http.gateway.model_name());
+    if !metadata::is_ours(http, model) && http.gateway.models.pin_if_version(model).is_empty() {
+        let message = messages::checkpoint_replaced(model, http.gateway.models.model_name());
         warnings.push(warning("sd_model_checkpoint", message));
     }
-    if http.gateway.active_model().is_empty() {
-        warnings.extend(http.gateway.other_model_warning("sd_model_checkpoint", model));
+    if http.gateway.models.active_model().is_empty() {
+        warnings.extend(http.gateway.models.other_model_warning("sd_model_checkpoint", model));
     }
     let is_applied = |name: &&str| *name == "randn_source" && sampling::sets_torch_noise(fields);
     let ignored = settings(http, overridden).map(String::as_str);

@@ -72,7 +72,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     let (mask, size) = (bytes_of(http, &call, mask).await?, params.size);
     let work =
         move || Ok((options.plan(&image, mask, size, side_multiple, &mut warnings), warnings));
-    let (planned, warnings) = http.gateway.beside(work).await?;
+    let (planned, warnings) = http.gateway.requests.beside(work).await?;
     let (frame, plan) = planned?;
     params.set_size(frame);
     params.order.job.warnings.extend(warnings);

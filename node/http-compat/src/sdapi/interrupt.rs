@@ -89,9 +89,9 @@ async fn in_progress(
     http: &HttpState,
     call: &HttpRequest,
 ) -> Result<(Vec<KeyedJob>, Vec<String>), Problem> {
-    http.gateway.catch_up_with_leader().await;
-    let jobs = http.gateway.unfinished_jobs(keys_of(call)).await?;
-    Ok((jobs, http.gateway.continuing_requests(keys_of(call)).await?))
+    http.gateway.replica.catch_up_with_leader().await;
+    let jobs = http.gateway.jobs.unfinished_jobs(keys_of(call)).await?;
+    Ok((jobs, http.gateway.jobs.continuing_requests(keys_of(call)).await?))
 }
 
 /// Skips a picture of one job: that of which [`super::progress`] tells. As at the webui, a second call before the next one is
@@ -111,7 +111,7 @@ async fn skip(State(http): State<HttpState>, request: Request) -> Response {
 
 /// Ends a job with its pictures so far.
 async fn end(http: &HttpState, call: &HttpRequest, job: JobId) -> Result<(), Problem> {
-    let pictures = http.gateway.finished_images(job).await;
+    let pictures = http.gateway.jobs.finished_images(job).await;
     let seen = match pictures.is_empty() {
         true => look(http, call, job, true).await.unwrap_or_default(),
         false => wire::JobEvent::default(),
@@ -125,7 +125,7 @@ async fn end(http: &HttpState, call: &HttpRequest, job: JobId) -> Result<(), Pro
 /// Ends a job at the picture that is drawn, which its call leaves out.
 async fn skip_one(http: &HttpState, call: &HttpRequest, job: JobId) -> Result<(), Problem> {
     let (seen, pictures) =
-        (look(http, call, job, true).await?, http.gateway.finished_images(job).await);
+        (look(http, call, job, true).await?, http.gateway.jobs.finished_images(job).await);
     let known = u32::try_from(pictures.len()).expect("bounded by the images of a job");
     let drawn = match &seen.progress {
         // A picture may be finished before anybody hears of it.
@@ -149,7 +149,7 @@ async fn cancel(
     job: JobId,
     cause: CancelCause,
 ) -> Result<(), Problem> {
-    match http.gateway.cancel(&call.context(), &job.to_string(), cause).await {
+    match http.gateway.jobs.cancel(&call.context(), &job.to_string(), cause).await {
         Ok(_) => Ok(()),
         // It ended meanwhile, which is what was asked for.
         Err(status) if status.code() == tonic::Code::FailedPrecondition => Ok(()),
@@ -161,13 +161,13 @@ async fn cancel(
 async fn preview(http: &HttpState, seen: wire::JobEvent) -> Option<Digest> {
     let asked = picture_of(&seen.job?);
     let size = output_size(&asked, (asked.width, asked.height)).ok()?;
-    http.gateway.put_preview(seen.preview, size).await
+    http.gateway.inputs.put_preview(seen.preview, size).await
 }
 
 /// What is left of a job that its caller ended early, up to a picture that is lost, since their order tells their seeds; none
 /// where the job ended otherwise.
 pub(super) async fn left_of(http: &HttpState, call: &HttpRequest, job: &wire::Job) -> Option<Left> {
-    let (partial, skipped) = match http.gateway.cancel_cause(job)? {
+    let (partial, skipped) = match http.gateway.jobs.cancel_cause(job)? {
         CancelCause::Interrupted(partial) => (partial, None),
         CancelCause::Skipped { image, partial } => (partial, Some(image)),
         _ => return None,

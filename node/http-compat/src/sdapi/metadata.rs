@@ -92,8 +92,8 @@ fn memory_schema() -> Schema {
 
 /// What tools show for the model, and send back to choose it.
 fn title(http: &HttpState) -> String {
-    let name = http.gateway.model_name();
-    match hash_of(&http.gateway.active_model()).as_str() {
+    let name = http.gateway.models.model_name();
+    match hash_of(&http.gateway.models.active_model()).as_str() {
         "" => name,
         hash => format!("{name} [{hash}]"),
     }
@@ -107,7 +107,7 @@ async fn options(State(http): State<HttpState>) -> Response {
 pub(super) fn settings(http: &HttpState) -> Value {
     json!({
         "sd_model_checkpoint": title(http),
-        "sd_checkpoint_hash": hash_of(&http.gateway.active_model()),
+        "sd_checkpoint_hash": hash_of(&http.gateway.models.active_model()),
         "samples_format": "png",
         "CLIP_stop_at_last_layers": 1,
     })
@@ -115,12 +115,13 @@ pub(super) fn settings(http: &HttpState) -> Value {
 
 /// Whether a caller's name is one of the model that draws; none at all is, and any while no peer has loaded one.
 pub(super) fn is_ours(http: &HttpState, asked: &str) -> bool {
-    let (title, model) = (title(http), http.gateway.active_model());
+    let (title, model) = (title(http), http.gateway.models.active_model());
     let hash = model.rsplit_once('@').map_or("", |(_, hash)| hash);
-    let names = ["", title.as_str(), &http.gateway.model_name(), &model, hash, &hash_of(&model)];
+    let names =
+        ["", title.as_str(), &http.gateway.models.model_name(), &model, hash, &hash_of(&model)];
     model.is_empty()
         || names.iter().any(|name| name.eq_ignore_ascii_case(asked))
-        || http.gateway.served_version(asked).is_some_and(|label| label == model)
+        || http.gateway.models.served_version(asked).is_some_and(|label| label == model)
 }
 
 /// Returns `override_settings.sd_model_checkpoint`; empty if there is none.
@@ -132,9 +133,9 @@ pub(super) fn checkpoint(fields: &Fields) -> &str {
 /// Refuses a checkpoint that is a pool's name, unless the built-in model has that name too.
 pub(super) fn refuse_pool(http: &HttpState, fields: &mut Fields) {
     let name = checkpoint(fields);
-    let message = match http.gateway.pool_named(name) {
+    let message = match http.gateway.models.pool_named(name) {
         Some(Protocol::ComfyUi) => pool_runs_workflows(name),
-        Some(_) if name != http.gateway.model_name() => pool_needs_other_api(name),
+        Some(_) if name != http.gateway.models.model_name() => pool_needs_other_api(name),
         _ => return,
     };
     fields.fault("override_settings", message.to_string(), "value_error");
@@ -165,14 +166,14 @@ async fn set_options(State(http): State<HttpState>, request: Request) -> Respons
 }
 
 async fn models(State(http): State<HttpState>) -> Response {
-    let model = http.gateway.active_model();
+    let model = http.gateway.models.active_model();
     if model.is_empty() {
         // None is loaded yet.
         return ok(&json!([]));
     }
     ok(&json!([{
         "title": title(&http),
-        "model_name": http.gateway.model_name(),
+        "model_name": http.gateway.models.model_name(),
         "hash": hash_of(&model),
         "sha256": null,
         "filename": model,
@@ -186,7 +187,7 @@ async fn loras(State(http): State<HttpState>, call: HttpRequest) -> Response {
         let path = format!("loras/{name}.safetensors");
         json!({ "name": name, "alias": name, "path": path, "metadata": {} })
     };
-    match http.gateway.read_loras(&call.context(), false).await {
+    match http.gateway.adapters.read_loras(&call.context(), false).await {
         Ok(listed) => ok(&listed.loras.into_iter().map(entry).collect::<Value>()),
         Err(status) => Problem::from(status).sdapi(),
     }
@@ -194,7 +195,7 @@ async fn loras(State(http): State<HttpState>, call: HttpRequest) -> Response {
 
 /// Handles `/sdapi/v1/refresh-loras`: every node lists its `loras/` folder again.
 async fn refresh_loras(State(http): State<HttpState>, call: HttpRequest) -> Response {
-    match http.gateway.read_loras(&call.context(), true).await {
+    match http.gateway.adapters.read_loras(&call.context(), true).await {
         Ok(_) => ok(&Value::Null),
         Err(status) => Problem::from(status).sdapi(),
     }
@@ -202,7 +203,7 @@ async fn refresh_loras(State(http): State<HttpState>, call: HttpRequest) -> Resp
 
 /// Below their feature level, only the default exists.
 fn usable<'a>(http: &HttpState, choices: &'a [Choice]) -> std::slice::Iter<'a, Choice> {
-    if http.gateway.has_options() { choices } else { &choices[..1] }.iter()
+    if http.gateway.models.has_options() { choices } else { &choices[..1] }.iter()
 }
 
 async fn samplers(State(http): State<HttpState>) -> Response {

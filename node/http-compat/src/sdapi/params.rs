@@ -97,7 +97,7 @@ impl Params {
         (image.steps, image.images) = (steps(fields, "steps", &mut warnings), images);
         image.loras = [loras(fields, "loras"), loras(fields, "lora")].concat();
         sampling::read(fields, image, &mut warnings);
-        job.model_version = http.gateway.pin_if_version(metadata::checkpoint(fields));
+        job.model_version = http.gateway.models.pin_if_version(metadata::checkpoint(fields));
         (job.keep, job.warnings) = (flag(fields, "keep", false), warnings);
         order.set_seed(fields.seed("seed"));
         // The webui's number counts the prompt's own prediction.

@@ -68,7 +68,7 @@ impl Reused {
         let fill = move || (Reused::fill(&mut fields), fields);
         match bytes {
             ..=INLINE_BYTES_MAX => Ok(fill()),
-            _ => Ok(http.gateway.beside(move || Ok(fill())).await?),
+            _ => Ok(http.gateway.requests.beside(move || Ok(fill())).await?),
         }
     }
 

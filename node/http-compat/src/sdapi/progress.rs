@@ -89,7 +89,7 @@ async fn ping() -> Response {
 /// What the keys of a task's jobs begin with.
 fn keys_of_named(http: &HttpState, call: &HttpRequest, task: &str) -> Keys {
     // The list of pending tasks names jobs by their ids.
-    let own = http.gateway.request_of(&keys_of(call), task);
+    let own = http.gateway.jobs.request_of(&keys_of(call), task);
     own.map_or_else(|| keys_of_task(call, task), |key| Keys::new(&call.identity, key))
 }
 
@@ -105,8 +105,10 @@ async fn seen(
     let mut rests = 0;
     loop {
         let job = match task {
-            Some(_) => http.gateway.newest_job(keys.clone()).await?,
-            None => http.gateway.unfinished_jobs(keys.clone()).await?.first().map(|job| job.id),
+            Some(_) => http.gateway.jobs.newest_job(keys.clone()).await?,
+            None => {
+                http.gateway.jobs.unfinished_jobs(keys.clone()).await?.first().map(|job| job.id)
+            }
         };
         let event = match job {
             Some(job) => look(http, call, job, previews).await?,
@@ -115,7 +117,7 @@ async fn seen(
         let goes_on = event.job.as_ref().is_some_and(|job| !is_terminal(job.phase()));
         if goes_on
             || rests == RESTS_MAX
-            || http.gateway.continuing_requests(keys.clone()).await?.is_empty()
+            || http.gateway.jobs.continuing_requests(keys.clone()).await?.is_empty()
         {
             return Ok(event);
         }
@@ -132,7 +134,8 @@ pub(super) async fn look(
     previews: bool,
 ) -> Result<wire::JobEvent, Problem> {
     let request = wire::WatchRequest { job_id: job.to_string(), after_index: 0, previews };
-    let mut events = http.gateway.watch_job(&call.context(), &request, WatchUntil::Leaving).await?;
+    let mut events =
+        http.gateway.jobs.watch_job(&call.context(), &request, WatchUntil::Leaving).await?;
     let mut last: Option<wire::JobEvent> = None;
     let late = http.gateway.clock().sleep(LOOK_MAX);
     tokio::pin!(late);
@@ -166,7 +169,7 @@ async fn progress(State(http): State<HttpState>, call: HttpRequest, query: Query
 }
 
 fn position(http: &HttpState, event: &wire::JobEvent) -> Part {
-    event.job.as_ref().map(|job| http.gateway.part_of(job)).unwrap_or_default()
+    event.job.as_ref().map(|job| http.gateway.jobs.part_of(job)).unwrap_or_default()
 }
 
 /// Returns the images of a request: all of them if known, else those up to the end of its job.
@@ -277,7 +280,7 @@ fn told_of_task(event: &wire::JobEvent, position: Part) -> Value {
 
 async fn pending(State(http): State<HttpState>, request: Request) -> Response {
     let (call, _) = HttpRequest::split(request);
-    match http.gateway.unfinished_jobs(keys_of(&call)).await {
+    match http.gateway.jobs.unfinished_jobs(keys_of(&call)).await {
         Ok(jobs) => {
             let tasks: Vec<String> = jobs.iter().map(|job| job.id.to_string()).collect();
             ok(&json!({ "size": tasks.len(), "tasks": tasks }))

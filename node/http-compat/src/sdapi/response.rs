@@ -121,7 +121,7 @@ impl Output {
         for (_, png) in &mut self.images {
             let (finish, generated) = (finish.clone(), png.clone());
             let work = move || Ok(edited(&generated, |image| finish.apply(image)));
-            let finished = http.gateway.beside(work).await??;
+            let finished = http.gateway.requests.beside(work).await??;
             reserve_image(http, call, finished.len().saturating_sub(png.len())).await?;
             *png = finished;
         }
@@ -130,8 +130,10 @@ impl Output {
 
     pub(super) fn respond(self, http: &HttpState, params: &Params) -> Response {
         let job = self.jobs.as_ref().map(|(_, job)| job);
-        let model =
-            job.map_or_else(|| http.gateway.active_model(), |job| http.gateway.model_of(job));
+        let model = job.map_or_else(
+            || http.gateway.models.active_model(),
+            |job| http.gateway.models.model_of(job),
+        );
         let texts: Vec<String> =
             self.images.iter().map(|(index, png)| self.infotext(*index, png, &model)).collect();
         let sent = self.images.iter().zip(&texts).filter(|_| params.sends_images);

@@ -13,7 +13,8 @@ use crate::error::Problem;
 use crate::generate::succeeded;
 use crate::job::picture_of;
 use crate::request::HttpRequest;
-use atelier_api::{Gateway, GenerateRequest, Part};
+use atelier_api::services::Models;
+use atelier_api::{GenerateRequest, Part};
 use atelier_proto::client::v1 as wire;
 use atelier_state::limits::PRIORITY_MAX;
 use bytes::Bytes;
@@ -79,7 +80,7 @@ impl Drawn {
         };
         let asked = picture_of(&job);
         let all = 0..asked.images.max(1);
-        let warnings = Gateway::sampling_dropped(&order.image, &asked).into_iter().collect();
+        let warnings = Models::sampling_dropped(&order.image, &asked).into_iter().collect();
         let mut drawn = Drawn {
             accepted,
             job,
@@ -99,7 +100,7 @@ impl Drawn {
             match drawn.go_on(http, call, order, part).await {
                 Ok(rest) => parts.extend(rest),
                 // Where the peer leaves, its client finds all of it at another one.
-                Err(problem) if drawn.pictures.is_empty() || http.gateway.is_leaving() => {
+                Err(problem) if drawn.pictures.is_empty() || http.gateway.requests.is_leaving() => {
                     return Err(problem);
                 }
                 Err(problem) => {

@@ -21,7 +21,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     drop(body);
     ignored_params::accept_aliases(&mut fields);
     let (reused, mut fields) = Reused::read(http, fields).await?;
-    let defaults = http.gateway.model_defaults().await;
+    let defaults = http.gateway.models.model_defaults().await;
     let mut warnings = Vec::new();
     let units = controlnet::take_units(&mut fields, &mut warnings);
     let side_multiple = name.side_multiple(http, &call).await?;

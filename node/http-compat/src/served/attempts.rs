@@ -186,7 +186,7 @@ impl Attempts {
         // A worker that is merely overloaded can serve the client's retry.
         let problem = self.last_error.take().filter(is_overload).unwrap_or(problem);
         let token = self.current.as_ref().map_or(0, |current| current.attach.token);
-        if !self.http.gateway.decline(&self.model, self.job, token).await {
+        if !self.http.gateway.served.decline(&self.model, self.job, token).await {
             self.end(Outcome::GiveUp, reason);
             return Err(problem);
         }
@@ -226,7 +226,7 @@ impl Attempts {
         self.tick = gateway.clock().sleep(TICK);
         let is_overloaded = self.is_declined && self.last_error.as_ref().is_some_and(is_overload);
         let is_served = self.current.is_some()
-            || (!is_overloaded && gateway.is_serving_for(&self.model, self.job));
+            || (!is_overloaded && gateway.served.is_serving_for(&self.model, self.job));
         self.no_worker_s = if is_served { 0 } else { self.no_worker_s + 1 };
         if gateway.clock().now() >= self.deadline {
             let text = messages::response_deadline_passed(self.job);
@@ -235,8 +235,8 @@ impl Attempts {
         }
         // Another node can wait for this one's worker to return.
         let is_stranded =
-            self.count == 0 && gateway.is_leaving_without_worker(&self.model, self.job);
-        if gateway.is_closing() || is_stranded {
+            self.count == 0 && gateway.served.is_leaving_without_worker(&self.model, self.job);
+        if gateway.requests.is_closing() || is_stranded {
             return Err(unavailable(messages::response_node_stopped()));
         }
         let declined = self.last_error.as_ref().filter(|_| self.is_declined);
@@ -262,7 +262,8 @@ impl Drop for Attempts {
         let attached = (self.relay.take(), self.current.take());
         tasks::spawn(async move {
             let limit = http.gateway.clock().sleep(CANCEL_WAIT_MAX);
-            let first = future::select(http.gateway.call_off(&job, false).boxed(), limit).await;
+            let first =
+                future::select(http.gateway.jobs.call_off(&job, false).boxed(), limit).await;
             drop(attached);
             if let future::Either::Right(((), cancelling)) = first {
                 cancelling.await;

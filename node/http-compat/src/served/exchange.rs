@@ -73,7 +73,7 @@ impl Exchange {
         support: UsageSupport,
     ) -> Exchange {
         Exchange {
-            meter: http.gateway.relay_meter(&call.context(), attempts.job()),
+            meter: http.gateway.served.relay_meter(&call.context(), attempts.job()),
             usage: UsageNegotiation::new(support),
             speech: SpeechStream::new(&request),
             http,
@@ -176,7 +176,7 @@ impl Exchange {
         };
         let (gateway, model) = (&self.http.gateway, self.request.model());
         if self.endpoint == Endpoint::Embeddings
-            && !gateway.has_reference_model(model, &attach).await
+            && !gateway.served.has_reference_model(model, &attach).await
         {
             let problem = failure::unavailable(messages::served_reference_down(model));
             return self.attempts.decline("the worker has another model", problem).await;

@@ -52,7 +52,7 @@ async fn any_region(State(http): State<HttpState>) -> Response {
 
 async fn active_region(State(http): State<HttpState>) -> Response {
     let mut reasons = http.entrance_reasons();
-    if !http.gateway.is_in_active_region() {
+    if !http.gateway.regions.is_in_active_region() {
         reasons.push("this node is not in the active region".to_owned());
     }
     respond(&reasons)
@@ -73,7 +73,9 @@ impl HttpState {
     pub async fn confirm_quorum(&self) {
         let clock = &self.probes.clock;
         loop {
-            if clock.timeout(CONFIRM_TIMEOUT, self.gateway.confirms_quorum()).await == Some(true) {
+            if clock.timeout(CONFIRM_TIMEOUT, self.gateway.replica.confirms_quorum()).await
+                == Some(true)
+            {
                 *self.confirmed.lock() = Some(clock.now());
             }
             clock.sleep(PAUSE).await;
@@ -84,7 +86,7 @@ impl HttpState {
         let health = &self.probes.health;
         let age = self.confirmed.lock().map(|at| self.probes.clock.now().saturating_sub(at));
         let reasons = reasons(&health.raft.borrow(), *health.draining.borrow(), age);
-        [reasons, self.gateway.unready_reasons()].concat()
+        [reasons, self.gateway.access.unready_reasons()].concat()
     }
 }
 

@@ -79,14 +79,14 @@ async fn edges(
     request.size = (query.number("width").unwrap_or(0), query.number("height").unwrap_or(0));
     request.thresholds =
         (query.number("canny_low").unwrap_or(0), query.number("canny_high").unwrap_or(0));
-    let png = http.gateway.preview_edges(&call.context(), request).await?;
+    let png = http.gateway.inputs.preview_edges(&call.context(), request).await?;
     Ok(([(header::CONTENT_TYPE, "image/png")], png).into_response())
 }
 
 /// Takes a picture to begin from.
 async fn put(State(http): State<HttpState>, request: Request) -> Answer {
     let (call, body) = HttpRequest::read(&http, request, PICTURE_BODY_BYTES_MAX).await?;
-    let (kept, size) = http.gateway.store_whole_image(&call.context(), body).await?;
+    let (kept, size) = http.gateway.inputs.store_whole_image(&call.context(), body).await?;
     let location =
         http.links(&call.identity).signed(&format!("/api/v1/artifacts/{}", kept.digest), "");
     let mut response = reply(StatusCode::CREATED, &Upload::new(&kept, size));
@@ -102,7 +102,7 @@ async fn bytes(
     query: Query,
     call: HttpRequest,
 ) -> Answer {
-    http.take_room(&open, http.gateway.artifact_bytes(&digest).await).await?;
+    http.take_room(&open, http.gateway.results.artifact_bytes(&digest).await).await?;
     serve_file(&http, &call, &query, &digest).await
 }
 
@@ -122,7 +122,7 @@ async fn serve_file(http: &HttpState, call: &HttpRequest, query: &Query, digest:
         return Err(Problem::new(StatusCode::BAD_REQUEST, "invalid_argument", text));
     }
     if let Some(side) = side {
-        let convert = async { Ok(http.gateway.thumbnail(bytes, side).await?) };
+        let convert = async { Ok(http.gateway.inputs.thumbnail(bytes, side).await?) };
         let tag = format!("{digest}-thumbnail-{side}");
         return serve_converted(call, tag, "image/jpeg", convert).await;
     }
@@ -132,7 +132,7 @@ async fn serve_file(http: &HttpState, call: &HttpRequest, query: &Query, digest:
     };
     let convert = async {
         match format {
-            Format::Png => Ok(http.gateway.as_png(bytes).await?),
+            Format::Png => Ok(http.gateway.inputs.as_png(bytes).await?),
             _ => format.of(http, bytes, None).await,
         }
     };
@@ -183,7 +183,7 @@ async fn image(
         return serve_file(&http, &call, &query, &named.digest).await;
     }
     let bytes = http.picture(&call, &named.digest).await?;
-    let text = http.gateway.image_parameters(&found, at, &bytes);
+    let text = http.gateway.jobs.image_parameters(&found, at, &bytes);
     // The text follows from the job, so the two digests name these bytes.
     let tag = format!("{}-{}-{}", named.digest, digits(text.as_bytes()), format.label());
     let convert = format.of(&http, bytes, Some(&text));
@@ -200,9 +200,9 @@ pub(super) async fn job_with_files(
     job_id: &str,
 ) -> Result<wire::Job, Problem> {
     let context = call.read_context(query);
-    match http.gateway.read_job_locally(&context, job_id).await {
+    match http.gateway.jobs.read_job_locally(&context, job_id).await {
         Ok(job) if job::is_terminal(job.phase()) => Ok(job),
-        _ => Ok(http.gateway.read_job(&context, job_id).await?),
+        _ => Ok(http.gateway.jobs.read_job(&context, job_id).await?),
     }
 }
 
@@ -210,7 +210,7 @@ pub(super) async fn job_with_files(
 /// browser would run.
 fn media_type(http: &HttpState, digest: &str, bytes: &[u8]) -> String {
     let is_listed = |it: &String| media::extension(it) != media::extension(media::UNKNOWN);
-    let named = http.gateway.media_type(digest).filter(is_listed);
+    let named = http.gateway.jobs.media_type(digest).filter(is_listed);
     named.unwrap_or_else(|| media::media_type(bytes).to_owned())
 }
 

@@ -53,10 +53,10 @@ async fn import(State(http): State<HttpState>, request: Request) -> Answer {
     let ImportRequest { image, text } = ImportRequest::read(&mut fields);
     fields.end()?;
     let imported = match (image, text) {
-        (None, Some(text)) => http.gateway.import_text(text).await?,
+        (None, Some(text)) => http.gateway.imports.import_text(text).await?,
         (Some(image), None) => {
-            match http.gateway.beside(move || Ok(source::in_base64(&image))).await? {
-                Some(Picture::Sent(file)) => http.gateway.import_image(file).await?,
+            match http.gateway.requests.beside(move || Ok(source::in_base64(&image))).await? {
+                Some(Picture::Sent(file)) => http.gateway.imports.import_image(file).await?,
                 _ => return Err(invalid("image", "expected a file in base64, or a data: URL")),
             }
         }

@@ -66,7 +66,7 @@ async fn jobs(State(http): State<HttpState>, call: HttpRequest, query: Query) ->
     let pool = query.get("pool").unwrap_or_default().to_owned();
     let request = wire::ListJobsRequest { phases, limit, after, served_model, pool };
     let filter = JobFilter::new(filled(query.get("tenant")), node, filled(query.get("search")));
-    let listed = http.gateway.search_jobs(&call.read_context(&query), request, filter).await?;
+    let listed = http.gateway.jobs.search_jobs(&call.read_context(&query), request, filter).await?;
     Ok(ok(&Jobs::new(&listed.into_inner(), &http.links(&call.identity))))
 }
 
@@ -74,7 +74,8 @@ async fn kept(State(http): State<HttpState>, call: HttpRequest, query: Query) ->
     let (context, limit) = (call.read_context(&query), query.number("limit"));
     let (after, search) = (filled(query.get("after")), filled(query.get("search")));
     let purged = query.says("purged");
-    let mut page = http.gateway.search_kept_jobs(&context, limit, after, purged, search).await?;
+    let mut page =
+        http.gateway.archive.search_kept_jobs(&context, limit, after, purged, search).await?;
     if let Some(tenant) = filled(query.get("tenant")) {
         page.jobs.retain(|job| job.tenant == tenant);
     }
@@ -90,7 +91,7 @@ async fn delete(State(http): State<HttpState>, request: Request) -> Answer {
     let ids = serde_json::from_value::<Vec<String>>(ids);
     fields.end()?;
     let ids = ids.map_err(|_| invalid("ids", "expected an array of job ids"))?;
-    Ok(ok(&DeletedJobs::new(&http.gateway.delete_jobs(&context, &ids).await?)))
+    Ok(ok(&DeletedJobs::new(&http.gateway.jobs.delete_jobs(&context, &ids).await?)))
 }
 
 fn filled(value: Option<&str>) -> Option<&str> {

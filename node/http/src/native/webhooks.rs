@@ -26,7 +26,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn secret(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
     let tenant = query.get("tenant").unwrap_or_default();
-    let secret = http.gateway.webhook_secret(&call.context(), tenant).await?;
+    let secret = http.gateway.webhooks.webhook_secret(&call.context(), tenant).await?;
     let mut response = ok(&WebhookSecret::new(&secret));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
@@ -37,6 +37,6 @@ async fn redeliver(
     Path(job_id): Path<String>,
     call: HttpRequest,
 ) -> Answer {
-    let job = http.gateway.redeliver(&call.context(), &job_id).await?;
+    let job = http.gateway.webhooks.redeliver(&call.context(), &job_id).await?;
     Ok(ok(&Job::with_events_url(&job, &http.links(&call.identity))))
 }

@@ -87,7 +87,7 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     csrf::check_workflow_origin(&http, &request)?;
     let (mut call, body) = HttpRequest::read_without_images(&http, request, BODY_BYTES_MAX).await?;
     let whole = body.clone();
-    let (mut fields, workflow) = http.gateway.beside(move || Ok(split(&whole))).await??;
+    let (mut fields, workflow) = http.gateway.requests.beside(move || Ok(split(&whole))).await??;
     let sent = WorkflowRequest::read(&mut fields);
     if !sent.workflow.is_some_and(|it| it.is_object()) {
         let text = "workflow: expected an object with a graph in ComfyUI's API format".to_owned();
@@ -109,7 +109,8 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     fields.end()?;
     drop(body);
     let pool = sent.pool.unwrap_or_default();
-    let accepted = http.gateway.submit_workflow_json(&call.context(), job, &pool, workflow).await?;
+    let accepted =
+        http.gateway.pools.submit_workflow_json(&call.context(), job, &pool, workflow).await?;
     call.taken = None;
     respond_to_submission(&http, &call, &accepted, sent.wait.unwrap_or(false)).await
 }
@@ -132,7 +133,7 @@ async fn upload(State(http): State<HttpState>, query: Query, request: Request) -
     let (call, body) = HttpRequest::read(&http, request, PICTURE_BODY_BYTES_MAX).await?;
     let (tenant, name) = (query.get("tenant"), query.get("name"));
     let (tenant, name) = (tenant.unwrap_or_default(), name.unwrap_or_default());
-    let input = http.gateway.put_input(&call.context(), tenant, name, body).await?;
+    let input = http.gateway.inputs.put_input(&call.context(), tenant, name, body).await?;
     Ok(reply(StatusCode::CREATED, &Input::new(&input)))
 }
 
@@ -145,9 +146,9 @@ async fn stored_request(
 ) -> Answer {
     let workflow = job_with_files(&http, &call, &query, &job_id).await?.workflow;
     let workflow = workflow.ok_or_else(|| Problem::not_found(workflow_not_found(&job_id)))?;
-    let length = http.gateway.artifact_bytes(&workflow.request).await;
+    let length = http.gateway.results.artifact_bytes(&workflow.request).await;
     http.take_room(&open, length.min(REQUEST_BYTES_MAX as u64)).await?;
-    let json = http.gateway.read_workflow_request(&call.context(), &workflow).await?;
+    let json = http.gateway.results.read_workflow_request(&call.context(), &workflow).await?;
     Ok(serve_json(&call, json, workflow.request))
 }
 
@@ -161,7 +162,7 @@ async fn outputs(
     let workflow = job_with_files(&http, &call, &query, &job_id).await?.workflow;
     let digest = workflow.map(|it| it.manifest).filter(|digest| !digest.is_empty());
     let digest = digest.ok_or_else(|| Problem::not_found(workflow_without_outputs(&job_id)))?;
-    let length = http.gateway.artifact_bytes(&digest).await;
+    let length = http.gateway.results.artifact_bytes(&digest).await;
     http.take_room(&open, length.min(MANIFEST_BYTES_MAX as u64)).await?;
     let json = http.picture(&call, &digest).await?;
     Ok(serve_json(&call, json, digest))

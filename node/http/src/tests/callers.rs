@@ -44,7 +44,7 @@ async fn a_long_list_has_room_until_it_was_read() {
     }
     let taken = || {
         atelier_api::limits::response_budget::ANSWERS_KIB_MAX
-            - door.gateway.response_budget().kib_left()
+            - door.gateway.requests.response_budget().kib_left()
     };
     let answer = unread(&by_grpc(&door), "ListJobs", "ada").await.expect("a list");
     assert!(taken() > 150, "{} KiB", taken());
@@ -55,7 +55,7 @@ async fn a_long_list_has_room_until_it_was_read() {
 #[tokio::test(start_paused = true)]
 async fn who_sends_many_pictures_holds_up_no_other_caller() {
     let door = door().risen();
-    let turn = || Box::pin(door.gateway.turn());
+    let turn = || Box::pin(door.gateway.requests.turn());
     let _taken = futures_util::future::join_all((0..3).map(|_| turn())).await;
     let mut waiting: Vec<_> = (0..20).map(|_| turn()).collect();
     assert!(waiting.iter_mut().all(|turn| turn.now_or_never().is_none()));
@@ -127,6 +127,6 @@ async fn a_key_cannot_have_a_tenant_that_jobs_refuse() {
     let context = atelier_api::RequestContext::new(atelier_api::Principal::default());
     let (name, role, tenant) = ("shop".into(), "generate".into(), "shop\r".into());
     let request = wire::CreateKeyRequest { name, role, tenant, ..Default::default() };
-    let refused = door.gateway.generate_key(&context, request).await.expect_err("refused");
+    let refused = door.gateway.access.generate_key(&context, request).await.expect_err("refused");
     assert!(refused.message().contains("control character"), "{refused}");
 }

@@ -103,14 +103,14 @@ impl Studio {
     }
 
     fn admit_to_studio(&self, tenants: &[&str]) {
-        let state = self.gateway.view().state;
+        let state = self.gateway.replica.view().state;
         let changes = state.settings().list_changes("pools.tenants.studio", tenants);
         self.change_settings(changes.expect("tenants"));
     }
 
     fn change_settings(&self, changes: Vec<SettingChange>) {
         let (expected_version, author) =
-            (self.gateway.view().state.settings_version(), Author::default());
+            (self.gateway.replica.view().state.settings_version(), Author::default());
         self.commit(Command::SetSettings(SetSettings { expected_version, changes, author }));
     }
 
@@ -169,7 +169,7 @@ impl Studio {
     }
 
     fn phase_of(&self, job: JobId) -> Option<Phase> {
-        self.gateway.view().state.job(job).map(|job| job.phase.clone())
+        self.gateway.replica.view().state.job(job).map(|job| job.phase.clone())
     }
 
     /// Returns the ids of the running prompts, and of the pending ones.

@@ -199,7 +199,10 @@ async fn only_so_many_pictures_are_taken_at_once() {
     let mut turns = Vec::new();
     for caller in ["ada", "ada", "bob", "bob"] {
         turns.push(
-            CALLER.scope(caller.to_owned(), door.gateway.turn()).await.expect("there is room"),
+            CALLER
+                .scope(caller.to_owned(), door.gateway.requests.turn())
+                .await
+                .expect("there is room"),
         );
     }
     let large = Bytes::from(vec![7; 2 << 20]);

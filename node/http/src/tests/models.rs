@@ -172,7 +172,11 @@ async fn a_job_whose_version_is_retired_reports_that() {
         let (job, _) = door.next_queued().await;
         let (context, job) =
             (atelier_api::RequestContext::new(Default::default()), job.to_string());
-        door.gateway.cancel(&context, &job, CancelCause::VersionRetired).await.expect("cancelled");
+        door.gateway
+            .jobs
+            .cancel(&context, &job, CancelCause::VersionRetired)
+            .await
+            .expect("cancelled");
     };
     let (told, ()) = tokio::join!(door.send(native("v1")), retire);
     assert_eq!(told.status, StatusCode::CONFLICT);

@@ -65,7 +65,7 @@ impl Door {
         let (frames, mut sent) = mpsc::unbounded_channel();
         let sent = stream::poll_fn(move |context| sent.poll_recv(context));
         let sent = sent.map(|frame| WorkerFrame { frame: Some(frame) }).boxed();
-        Attempt { frames, origin: self.gateway.relays().attach(attach, sent).expect("a client") }
+        Attempt { frames, origin: self.gateway.served.relays().attach(attach, sent).expect("a client") }
     }
 }
 
@@ -255,7 +255,7 @@ async fn a_cancelled_job_ends_its_request() {
     let operator = async {
         let job = door.job_that(|_| true).await.id().to_string();
         let context = atelier_api::RequestContext::new(atelier_api::Principal::default());
-        door.gateway.cancel(&context, &job, CancelCause::Requested).await.expect("cancelled");
+        door.gateway.jobs.cancel(&context, &job, CancelCause::Requested).await.expect("cancelled");
     };
     let (told, ()) = tokio::join!(door.send(streamed()), operator);
     assert_eq!(told.json()["error"]["code"], "cancelled");

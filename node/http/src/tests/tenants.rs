@@ -222,7 +222,7 @@ async fn sdapi_controls_only_the_callers_jobs_and_returns_its_preview() {
         for path in ["/sdapi/v1/skip", "/sdapi/v1/interrupt"] {
             assert_eq!(door.post_as(BOB, path, &json!({})).await.status, StatusCode::OK);
         }
-        assert_eq!(door.gateway.view().state.leased_count(), 1);
+        assert_eq!(door.gateway.replica.view().state.leased_count(), 1);
         door.post_as(ADA, "/sdapi/v1/interrupt", &json!({})).await;
     };
     let (response, ()) = tokio::join!(door.post_as(ADA, TXT2IMG, &body), meanwhile);
@@ -240,7 +240,8 @@ async fn a_copied_idempotency_key_does_not_make_a_job_the_callers() {
         let (tenant, idempotency_key) = ("bob".to_owned(), key.to_string());
         let bobs = wire::SubmitRequest { tenant, idempotency_key, ..cat() };
         let context = atelier_api::RequestContext::new(atelier_api::Principal::default());
-        let bobs = door.gateway.submit_job(&context, bobs).await.expect("accepted").job_id;
+        let bobs =
+            door.gateway.submissions.submit_job(&context, bobs).await.expect("accepted").job_id;
         assert_eq!(door.get_as(ADA, "/internal/pendingTasks").await.json()["size"], 0);
         let retry = with(by(ADA, post(path, &body)), "x-stainless-retry-count", "1");
         let response = door.drawn(retry).await;
@@ -257,7 +258,7 @@ async fn the_audit_log_and_the_settings_history_name_the_key() {
     for path in ["/api/v1/queue/pause", "/api/v1/members/1/drain"] {
         assert_eq!(door.post_as(ROOT, path, &claim).await.status, StatusCode::OK, "{path}");
     }
-    let state = door.gateway.view().state;
+    let state = door.gateway.replica.view().state;
     assert_eq!(state.settings_history().next_back().expect("a change").author.who, "key root");
     assert_eq!(state.trail().next_back().expect("a record").author.who, "key root");
 }

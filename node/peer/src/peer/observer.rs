@@ -25,7 +25,7 @@ pub(super) struct Readiness {
 
 impl Readiness {
     pub(super) fn reasons(&self) -> Vec<String> {
-        [self.health.reasons(), self.gateway.unready_reasons()].concat()
+        [self.health.reasons(), self.gateway.access.unready_reasons()].concat()
     }
 
     /// Returns when the reasons may have changed. Nothing announces a change of the gateway's.

@@ -141,7 +141,7 @@ impl Shared {
         };
 
         let others = bootstrap::others_of(&self.config);
-        let track_policy = async move { gateway.track_policy(&others).await };
+        let track_policy = async move { gateway.access.track_policy(&others).await };
         self.tasks.spawn_loop(Stage::Servers, "access policy", track_policy);
         self.tasks.spawn(Stage::Servers, "workers", |stop| workers.run(stop));
         self.start_observer(readiness.clone(), reporter, front.probes.started.clone());
@@ -198,7 +198,7 @@ impl Shared {
 }
 
 pub(super) fn http_router(front: &HttpState) -> axum::Router {
-    let muted = from_fn_with_state(front.gateway.mute_state(), drop_http_while_muted);
+    let muted = from_fn_with_state(front.gateway.muting.mute_state(), drop_http_while_muted);
     atelier_http::router(front.clone()).layer(muted)
 }
 
@@ -210,7 +210,7 @@ fn routes(
     front: HttpState,
 ) -> Result<(Routes, HealthReporter), StartError> {
     let (reporter, health) = health();
-    let muted = from_fn_with_state(gateway.mute_state(), drop_grpc_while_muted);
+    let muted = from_fn_with_state(gateway.muting.mute_state(), drop_grpc_while_muted);
     let authorize = from_fn_with_state(front.clone(), authorize_grpc);
     let (tracer, clock) = (gateway.tracer().clone(), gateway.clock().clone());
     let models =

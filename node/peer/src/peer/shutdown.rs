@@ -32,7 +32,7 @@ impl Peer {
         self.phases.draining.send_replace(true);
         tracing::info!("shutting down");
         // It serves as ever meanwhile: a balancer needs a while to look away.
-        let has_served_models = !self.servers.front.gateway.served_models().is_empty();
+        let has_served_models = !self.servers.front.gateway.models.served_models().is_empty();
         let pause_ms_min = if has_served_models { SERVED_PAUSE_MS_MIN } else { 0 };
         self.clock.sleep(Duration::from_millis(self.shutdown.pause_ms.max(pause_ms_min))).await;
 
@@ -47,12 +47,12 @@ impl Peer {
         self.tasks.stop_with_grace(Stage::Worker, hold).await;
 
         // Our own clients go on at another peer at once. Those of the dialects know one address, and repeat no stream.
-        let is_relaying = || !front.gateway.relays().is_empty();
+        let is_relaying = || !front.gateway.served.relays().is_empty();
         let awaits_images = || self.awaited.has_calls() && others_draw(&self.raft);
         stay(clock, deadline, || awaits_images() || is_relaying()).await;
 
         self.phases.closing.send_replace(true);
-        let is_ending_relays = || is_relaying() || front.gateway.has_open_meters();
+        let is_ending_relays = || is_relaying() || front.gateway.served.has_open_meters();
         stay(clock, clock.now() + RELAYS_END_MAX, is_ending_relays).await;
 
         // Every call has its answer now, and a large one takes a while to be read.

@@ -10,8 +10,8 @@
 //!
 //! Where the product promises less, less is demanded. `Watch` and `Await` are served from the peer's own
 //! view, so what they show may be past: such a look may stand anywhere before its return. That a job does
-//! not exist is a promise again (`Gateway::find` asks the leader), and so is whatever `GetJob` and
-//! `GetSettings` tell (`Gateway::freshen`).
+//! not exist is a promise again (`Replica::find` asks the leader), and so is whatever `GetJob` and
+//! `GetSettings` tell (`Replica::freshen`).
 
 pub mod job;
 pub mod register;

@@ -13,7 +13,7 @@ const PROMPT_TOKENS: u64 = 4;
 impl Door {
     /// Returns the counted jobs and tokens, once every request is accounted for.
     async fn counted(&self) -> (u64, u64) {
-        while self.gateway.has_open_meters() {
+        while self.gateway.served.has_open_meters() {
             // The clock is paused, so this only lets the other tasks run.
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

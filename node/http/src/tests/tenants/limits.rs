@@ -7,7 +7,7 @@ impl Door {
     fn set(&self, key: &str, number: u64) {
         let changes =
             vec![SettingChange { key: key.into(), value: Some(SettingValue::Number(number)) }];
-        let expected_version = self.gateway.view().state.settings_version();
+        let expected_version = self.gateway.replica.view().state.settings_version();
         let set = SetSettings { expected_version, changes, author: Author::default() };
         let reply = self.log.apply(&[Command::SetSettings(set)]).replies.remove(0);
         assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
@@ -70,8 +70,9 @@ async fn a_key_at_its_limit_stores_and_proposes_nothing_but_gets_its_repeats() {
             };
             let first = door.drawn(request(1, "one")).await;
             assert_eq!(first.status, StatusCode::OK, "{api}: {:?}", first.body);
-            let used =
-                || (door.gateway.view().applied, door.gateway.artifact_store().upload_usage());
+            let used = || {
+                (door.gateway.replica.view().applied, door.gateway.artifact_store().upload_usage())
+            };
             let before = used();
             assert_eq!(door.send(request(2, "two")).await.status.as_u16(), 429, "{api}");
             assert_eq!(door.post_as(ADA, JOBS, &a_cat()).await.status.as_u16(), 429);
@@ -94,7 +95,8 @@ async fn a_batch_is_cut_at_the_limit_and_a_job_that_can_never_pass_is_invalid() 
     let invalid = wire::SubmitRequest { priority: 99, ..cat() };
     let jobs = vec![invalid, job("a"), job("b"), job("a"), job("c")];
     let mut request = Request::new(wire::SubmitBatchRequest { jobs });
-    let ada = door.gateway.view().state.auth().keys.values().find(|it| it.name == "ada").cloned();
+    let ada =
+        door.gateway.replica.view().state.auth().keys.values().find(|it| it.name == "ada").cloned();
     request.extensions_mut().insert(atelier_auth::Identity::Key(ada.expect("a key")));
     let reply = Atelier::submit_batch(&*door.gateway, request).await.expect("a reply").into_inner();
     let is_accepted = |it: &wire::BatchOutcome| {

@@ -66,7 +66,8 @@ impl Door {
             serves: Some("studio".into()),
         };
         self.log.apply(&[Command::pools(PoolChange::Register(register, Protocol::ComfyUi))]);
-        let job = *self.gateway.view().state.queued_in(Some("studio")).next().expect("a job").0;
+        let job =
+            *self.gateway.replica.view().state.queued_in(Some("studio")).next().expect("a job").0;
         let assign = Assign { job, node: NodeId(1), incarnation: 1 };
         match self.log.apply(&[Command::Assign(assign)]).replies.remove(0) {
             Reply::Assigned { token } => (job, token),
@@ -176,8 +177,12 @@ async fn a_workflow_beyond_a_limit_stores_nothing_and_a_retry_passes() {
             with(by(ADA, post(WORKFLOWS, &workflow(&key.repeat(200_000)))), "idempotency-key", key)
         };
         let first = door.send(request("one")).await.json();
-        let used =
-            || (door.gateway.view().applied, door.gateway.artifact_store().upload_usage().bytes);
+        let used = || {
+            (
+                door.gateway.replica.view().applied,
+                door.gateway.artifact_store().upload_usage().bytes,
+            )
+        };
         let before = used();
         assert_eq!(door.send(request("two")).await.status.as_u16(), status, "{setting}");
         let again = door.send(request("one")).await;

@@ -54,7 +54,7 @@ async fn a_job_goes_on_when_its_worker_moves_to_another_node() {
     let stored = worker.put(Some(lease), b"image").await.expect("stored");
     assert_eq!(stored.0.holders.len(), 2);
     worker.save(lease, stored.clone()).await.expect("saved");
-    let finished = nodes[0].peer.servers.front.gateway.finished_images(lease.0).await;
+    let finished = nodes[0].peer.servers.front.gateway.jobs.finished_images(lease.0).await;
     assert_eq!(finished, [stored.0.digest]);
 
     let watch = wire::WatchRequest { job_id: lease.0.to_string(), ..Default::default() };
