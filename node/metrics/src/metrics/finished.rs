@@ -67,7 +67,8 @@ impl Finished {
     /// Counts the jobs that ended since the last scrape.
     fn count(&mut self, state: &State) {
         let Some(counted) = self.counted else { return };
-        self.counted = Some(state.applied());
+        // Of two concurrent scrapes, the one with the older state may come second.
+        self.counted = Some(counted.max(state.applied()));
 
         // Newest first, so that the cost does not grow with the number of retained jobs.
         let is_new = |(_, job): &(&JobId, &Job)| job.finished > counted;

@@ -37,6 +37,11 @@ fn a_job_that_ends_is_counted_once_and_none_from_before() {
     assert_eq!(end(2, 3), [1.0, 0.001]);
     metrics.count_from(LogIndex(0));
     assert_eq!(end(3, 5), [2.0, 0.002]);
+
+    // A concurrent scrape arrives late, with an older state.
+    for state in [&State::new(), &state] {
+        assert_eq!(sample(&metrics, state, r#"atelier_jobs_total{outcome="cancelled"}"#), 2.0);
+    }
 }
 
 #[test]
