@@ -12,24 +12,25 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("state", "", ""),
     ("adapters", "", ""),
     ("diffusion", "adapters", ""),
+    ("files", "", ""),
     ("imaging", "", ""),
     ("json", "", ""),
     ("openai", "", ""),
-    ("workflow", "", ""),
+    ("workflow", "files", ""),
     ("prompt", "proto", ""),
     ("health", "proto", ""),
     ("ports", "proto state", ""),
     ("auth", "ports proto state", ""),
-    ("blobs", "ports workflow", "testing"),
+    ("blobs", "files ports", "testing"),
     ("limits", "ports", ""),
     ("codec", "proto state", ""),
     ("engine", "prompt proto state", ""),
-    ("net", "ports proto state", ""),
+    ("net", "files ports proto state", ""),
     ("storage", "ports state", ""),
     ("raft", "codec ports proto state storage", "net testing"),
-    ("upstream", "engine net openai ports proto state workflow", "testing"),
-    ("artifacts", "engine net ports proto state", ""),
-    ("backup", "artifacts blobs engine ports proto raft state storage workflow", "net"),
+    ("upstream", "engine files net openai ports proto state workflow", "testing"),
+    ("artifacts", "engine files net ports proto state", ""),
+    ("backup", "artifacts blobs engine files ports proto raft state storage workflow", "net"),
     ("cluster", "artifacts codec engine imaging net ports proto state", ""),
     ("fleet", "artifacts cluster codec engine net ports proto state workflow", ""),
     ("metrics", "artifacts cluster engine net ports prompt proto state", ""),
@@ -39,7 +40,7 @@ const EDGES: &[(&str, &str, &str)] = &[
          proto state workflow",
         "backup",
     ),
-    ("http-core", "api auth engine imaging metrics ports prompt proto state", ""),
+    ("http-core", "api auth engine files imaging metrics ports prompt proto state", ""),
     ("http-compat", "api engine http-core imaging openai ports prompt proto state workflow", ""),
     (
         "http",
@@ -48,17 +49,17 @@ const EDGES: &[(&str, &str, &str)] = &[
     ),
     (
         "peer",
-        "api artifacts auth backup blobs cluster engine fleet http metrics net ports proto raft \
-         state storage upstream",
+        "api artifacts auth backup blobs cluster engine files fleet http metrics net ports proto \
+         raft state storage upstream",
         "adapters codec testing",
     ),
     (
         "node",
-        "adapters artifacts backup blobs diffusion engine imaging net peer ports prompt proto raft \
-         state storage",
+        "adapters artifacts backup blobs diffusion engine files imaging net peer ports prompt \
+         proto raft state storage",
         "client testing",
     ),
-    ("client", "adapters health json prompt proto workflow", ""),
+    ("client", "adapters files health json prompt proto workflow", ""),
     // `clock` has unsafe code, which the simulation forbids: libraries read the system's clock without a port.
     // `proto`: the operator registers model versions that have no files to upload.
     (
