@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 /// Each package, the packages that it uses, and the further ones that its tests use, without the
-/// prefix `atelier-`. Source: docs/architecture.md, "Code map".
+/// prefix `atelier-`. Source: node/README.md.
 const EDGES: &[(&str, &str, &str)] = &[
     ("proto", "", ""),
     ("state", "", ""),
