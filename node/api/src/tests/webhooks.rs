@@ -51,9 +51,7 @@ async fn allow(world: &World, urls: &[&str]) -> Result<wire::SettingsReply, Stat
 
 async fn allowing(urls: &[&str]) -> World {
     let mut world = world();
-    world
-        .gateway
-        .reconfigure(|parts| parts.clock = Arc::new(ScriptedClock::running(StillClock.wall_ms())));
+    world.gateway.reconfigure(|parts| parts.clock = ScriptedClock::running(StillClock.wall_ms()));
     world.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level: features::WEBHOOKS })]);
     let key = keyed(Role::Generate, "ada").principal.identity.key().map(|key| (**key).clone());
     let (change, author) = (AuthChange::Create(key.expect("a key")), Author::default());
