@@ -2,28 +2,31 @@
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{IsTerminal, stderr, stdout};
+use std::io::{IsTerminal, Write, stderr, stdout};
+use std::os::fd::AsFd;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use atelier_peer::config::{Config, LogFormat};
 use file_rotate::suffix::AppendCount;
 use file_rotate::{ContentLimit, FileRotate, compression::Compression};
-use tracing_appender::non_blocking::{NonBlocking, WorkerGuard};
+use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 
 /// The name of the newest file; older ones have a number behind it.
 const FILE: &str = "atelierd.log";
-/// Lines that wait for a disk. At the brim further ones are dropped: a peer never waits for its log.
+/// Lines that wait for a disk or a reader. Further ones are dropped: a node never waits for its log.
 const LINES_WAITING_MAX: usize = 16 * 1024;
 
 type Sink = Box<dyn Layer<Registry> + Send + Sync>;
 
 /// Keeps files written, and their directory this process's own, until it is dropped.
 pub(crate) struct Log {
+    _console: Option<WorkerGuard>,
     _files: Option<(WorkerGuard, File)>,
 }
 
@@ -32,12 +35,17 @@ pub(crate) struct Log {
 /// # Errors
 /// For a filter that is none, and a directory that cannot be written.
 pub(crate) fn start(config: &Config) -> Result<Log> {
+    let (writer, console) = match config.log_format {
+        LogFormat::Text => console(stderr())?,
+        LogFormat::Json => console(stdout())?,
+    };
     let mut sinks: Vec<Sink> = vec![match config.log_format {
         LogFormat::Text => {
-            fmt::layer().with_writer(stderr).with_ansi(stderr().is_terminal()).boxed()
+            fmt::layer().with_writer(writer).with_ansi(stderr().is_terminal()).boxed()
         }
-        LogFormat::Json => json(stdout),
+        LogFormat::Json => json(writer),
     }];
+
     let mut kept = None;
     if !config.log_directory.as_os_str().is_empty() {
         let own = own(&config.log_directory)?;
@@ -53,7 +61,23 @@ pub(crate) fn start(config: &Config) -> Result<Log> {
          error, warn, info, debug and trace"
         );
     }
-    Ok(Log { _files: kept })
+    Ok(Log { _console: console, _files: kept })
+}
+
+/// Returns a writer for a standard stream. The reader of a pipe, socket or terminal may stall, which
+/// would block every task that logs, so a thread writes to those.
+fn console(stream: impl AsFd) -> Result<(BoxMakeWriter, Option<WorkerGuard>)> {
+    let stream = File::from(stream.as_fd().try_clone_to_owned().context("cannot open the log")?);
+    if stream.metadata().is_ok_and(|metadata| metadata.is_file()) {
+        return Ok((BoxMakeWriter::new(stream), None));
+    }
+
+    let (writer, guard) = in_background(stream);
+    Ok((BoxMakeWriter::new(writer), Some(guard)))
+}
+
+fn in_background(writer: impl Write + Send + 'static) -> (NonBlocking, WorkerGuard) {
+    NonBlockingBuilder::default().buffered_lines_limit(LINES_WAITING_MAX).lossy(true).finish(writer)
 }
 
 /// One object a line: timestamp, level, target, the words, and what goes with them.
@@ -88,8 +112,7 @@ fn files(config: &Config) -> Result<(NonBlocking, WorkerGuard)> {
     let kept = AppendCount::new(config.log_files.saturating_sub(1).max(1));
     let limit = ContentLimit::BytesSurpassed(config.log_file_mib * 1024 * 1024);
     let rotating = FileRotate::new(file, kept, limit, Compression::None, None);
-    let builder = tracing_appender::non_blocking::NonBlockingBuilder::default();
-    Ok(builder.buffered_lines_limit(LINES_WAITING_MAX).lossy(true).finish(rotating))
+    Ok(in_background(rotating))
 }
 
 /// What openraft says of each failed heartbeat, each call to a dead peer and each call to a stopped node, ten
@@ -275,5 +298,26 @@ mod tests {
         std::fs::remove_dir_all(&directory).expect("removed");
         assert_eq!(sizes.len(), 3, "{sizes:?}");
         assert!(sizes.iter().all(|size| *size <= (1 << 20) + 1024), "{sizes:?}");
+    }
+
+    #[test]
+    fn a_reader_that_stalls_blocks_no_task_and_gets_the_lines_later() {
+        use std::io::Read;
+        use tracing_subscriber::fmt::MakeWriter;
+
+        let (mut reader, pipe) = std::io::pipe().expect("a pipe");
+        let (writer, _guard) = console(pipe).expect("a writer");
+
+        // Far more than a pipe holds.
+        let (done, finished) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            for _ in 0..4_000 {
+                writer.make_writer().write_all(&[b'x'; 1_000]).expect("a line");
+            }
+            done.send(())
+        });
+        finished.recv_timeout(std::time::Duration::from_secs(60)).expect("logging does not block");
+
+        reader.read_exact(&mut vec![0; 4_000_000]).expect("no line is lost");
     }
 }
