@@ -26,10 +26,12 @@ use atelier_ports::blobs::{BlobError, BlobStore};
 use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, RaftStatus};
 use atelier_state::{Archive, Command, Job, SetArchive, State};
+use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use schedule::Schedule;
 use std::convert::Infallible;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -76,6 +78,8 @@ enum Failure {
     Image(#[from] FetchError),
     #[error("cannot mark it as archived: {0}")]
     Mark(String),
+    #[error("the archiver panicked; see the log")]
+    Panic,
 }
 
 impl From<BlobError> for Failure {
@@ -146,7 +150,11 @@ impl Archiver {
         agreement::check_location(&self.state(), raft.node, &*self.parts.blobs)
             .map_err(BucketError::Settings)?;
         let is_repeat = !raft.is_leader || self.schedule.lock().was_tried(job);
-        self.write(job, is_repeat).await?;
+
+        // The job is replicated, so its panic would end one node after another.
+        let written = AssertUnwindSafe(self.write(job, is_repeat)).catch_unwind().await;
+        written.map_err(|_| Failure::Panic)??;
+
         let mark = SetArchive { job: job.id(), archive: Archive::Archived };
         (self.parts.propose)(Command::SetArchiveOf(mark, job.accepted)).await.map_err(Failure::Mark)
     }

@@ -21,6 +21,7 @@ impl Sender for Receiver {
         Box::pin(async move {
             match event.url.rsplit('/').next().expect("a path") {
                 "ok" => Ok(()),
+                "panic" => panic!("injected"),
                 "hang" => std::future::pending().await,
                 "busy" => {
                     Err(Rejection { failure: Failure::Status(429), retry_after: Duration::MAX })
@@ -75,6 +76,17 @@ async fn finish(world: &World, tenant: &str, url: &str) -> String {
 async fn shown(world: &World, job: &str) -> [String; 2] {
     let job = world.gateway.jobs.read_job(&context(), job).await.expect("found");
     [job.webhook_state, job.webhook_error]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delivery_that_panics_is_retried_and_stops_no_other() {
+    let world = allowing(&["http://app.test"]).await;
+    finish(&world, "ada", "http://app.test/panic").await;
+    finish(&world, "ada", "http://app.test/ok").await;
+
+    let attempts = deliver_for(&world, 600).await;
+    assert_eq!(attempts("ok").len(), 1);
+    assert!((2..20).contains(&attempts("panic").len()), "with a backoff");
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,9 +8,10 @@ use atelier_proto::client::v1 as wire;
 use atelier_state::Command;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::webhooks::{Delivery, Failure, SetDelivery};
-use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,7 +88,12 @@ impl Webhooks {
         loop {
             schedule.update(&self.replica.state(), clock.now());
             while let Some((lane, attempt)) = schedule.start(clock.now()) {
-                running.push(async move { (lane, attempt, self.attempt(sender, attempt).await) });
+                running.push(async move {
+                    // The job is replicated, so its panic would end one leader after another.
+                    let ended =
+                        AssertUnwindSafe(self.attempt(sender, attempt)).catch_unwind().await;
+                    (lane, attempt, ended.unwrap_or_else(|_| Some(self.backoff(attempt, None))))
+                });
             }
             let wait = schedule.next_due().map(|due| clock.sleep(due.saturating_sub(clock.now())));
             let more = async { view.until(|it| schedule.is_behind(&it.state)).await.is_ok() };
