@@ -60,6 +60,18 @@ async fn only_an_optional_service_may_be_missing() {
     assert!(matches!(client.status().await, Err(Error::Internal { .. })));
 }
 
+/// Each of these passes an async closure on, which can make a future lose `Send` unnoticed.
+#[tokio::test]
+async fn calls_can_run_in_a_spawned_task() {
+    let client = client_of_an_empty_node();
+    let calls = async move {
+        assert!(client.status().await.is_err());
+        assert!(client.scaling().await.is_err());
+        assert!(client.import_parameters("a file").await.is_err());
+    };
+    tokio::spawn(calls).await.unwrap();
+}
+
 fn client_of_an_empty_node() -> Client {
     let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
     let address = incoming.local_addr().unwrap().to_string();

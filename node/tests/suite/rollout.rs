@@ -26,9 +26,7 @@ struct Load {
 }
 
 impl Load {
-    fn start(cluster: &Cluster) -> Load {
-        // Without a pause, the load takes every core while the rollouts wait.
-        let pause = Duration::from_millis(rounds(300, 0));
+    fn start(cluster: &Cluster, pause: Duration) -> Load {
         let stop = CancellationToken::new();
         let clients = [(); 2].map(|()| {
             let (client, stop) = (cluster.client(), stop.clone());
@@ -89,7 +87,7 @@ async fn a_rollout_survives_its_leader_and_is_reverted_without_a_failed_request(
     let (mut cluster, folder) = start().await;
     let client = cluster.client();
     let stable = generate(&client).await;
-    let load = Load::start(&cluster);
+    let load = Load::start(&cluster, Duration::ZERO);
     let label = add(&cluster, folder.path(), "v2", 0.5);
 
     let arguments = ["model", "rollout", "v2", "--share", "50", "--soak", "5s", "--wait"];
@@ -124,7 +122,8 @@ async fn a_rollout_survives_its_leader_and_is_reverted_without_a_failed_request(
 async fn a_bad_candidate_and_conflicting_commands_leave_the_stable_version_serving() {
     let (cluster, folder) = start().await;
     let stable = generate(&cluster.client()).await;
-    let load = Load::start(&cluster);
+    // Without a pause, the load takes every core while the rollouts wait.
+    let load = Load::start(&cluster, Duration::from_millis(rounds(300, 0)));
     add(&cluster, folder.path(), "v2", 0.5);
 
     // The first is refused as it loads. The second loads, and then produces NaN.
