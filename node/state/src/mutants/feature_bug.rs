@@ -50,6 +50,8 @@ pub enum FeatureBug {
     UndeliveredJobPurged,
     WebhookMarkedBeforeDelivery,
     WebhookBacklogLostAtFailover,
+    CopiesCountVoters,
+    SlowCopyTimesOut,
 }
 
 impl FeatureBug {
