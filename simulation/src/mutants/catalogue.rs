@@ -135,6 +135,8 @@ const FEATURE_BUGS: &[Entry] = &[
         "the leader marks a webhook as delivered, and sends it afterwards"),
     feature("webhook-backlog-lost-at-failover", FeatureBug::WebhookBacklogLostAtFailover,
         "a new leader delivers only the webhooks of jobs that end in its own term"),
+    row("backlog-ages-together", World::Core, Bug::Feature(FeatureBug::BacklogAgesTogether),
+        "all jobs of an old batch become due at once, and run before every urgent job"),
 ];
 
 /// The bugs of the queue, the log and the client library. [`all`] also lists the others.

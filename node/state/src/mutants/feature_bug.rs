@@ -52,6 +52,7 @@ pub enum FeatureBug {
     WebhookBacklogLostAtFailover,
     CopiesCountVoters,
     SlowCopyTimesOut,
+    BacklogAgesTogether,
 }
 
 impl FeatureBug {
