@@ -189,6 +189,10 @@ impl State {
             own.assigned += 1;
             own.fair.serve(priority, tag);
         }
+        if self.has_ages() {
+            let own = self.queue_mut(queue.as_ref());
+            own.ages.serve(priority, own.queue.counts());
+        }
         Ok(Reply::Assigned { token })
     }
 

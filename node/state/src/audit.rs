@@ -46,8 +46,8 @@ pub enum Invariant {
     S7,
     /// Every command has a reply that fits it, and a refused one changes nothing.
     S8,
-    /// A job's place in the order follows from what was accepted before it and never changes; only
-    /// a lease moves the virtual time and makes others older.
+    /// A job's place in its priority follows from what was accepted before it and never changes.
+    /// Only a lease advances virtual time and ages other priorities; only a decline undoes that.
     S9,
     /// A lease goes to the active model version or to an admitted candidate, and to the version that
     /// its job names. The registry refers only to what exists.

@@ -297,6 +297,9 @@ impl Encoder {
 
     fn queue(&mut self, queue: &FairQueue) {
         self.number(queue.assigned);
+        if self.level >= features::RESILIENCE {
+            self.tags(&queue.ages.0);
+        }
         self.tags(&queue.fair.virtual_times);
         let tagged = queue.finish_tags();
         self.length(tagged.len());

@@ -27,6 +27,7 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::float_arithmetic)]
 
+mod ageing;
 pub mod apply;
 pub mod archive;
 pub mod audit;

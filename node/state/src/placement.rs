@@ -45,33 +45,42 @@ const HEADS_MAX: usize = 4_096;
 /// 6. The node is the fastest within a factor of two, then has the most free slots, then is the fastest.
 /// 7. The node has the lowest id.
 pub fn place(state: &State, alive: &BTreeSet<NodeId>, limit: usize) -> Vec<Assign> {
-    let of_queue = |queue: Option<&str>| {
+    let of_queue = |queue: Option<&str>, own: &FairQueue| {
         let mut slots = Slots::new(state, queue, alive, &BTreeMap::new());
         let limit = limit.min(slots.count());
         let mut seen = BTreeSet::new();
         let pool = queue.and_then(|name| state.pool(name));
         let declined = pool.map_or(0, |_| state.declined.len().min(DECLINED_SKIPPED_MAX));
-        let in_order = state.queued_in(queue).take(limit + SKIPPED_MAX + declined);
-        let in_order = in_order.map(|(_, job)| job);
-        let heads = std::iter::once_with(|| heads(state, queue, limit)).flatten();
-        let jobs = in_order.chain(heads).filter(|job| seen.insert(job.id()));
-        Vec::from_iter(jobs.filter_map(|job| slots.give(job.id(), Some(job))).take(limit))
+        let mut give = |id: JobId| {
+            let is_new = seen.insert(id);
+            if is_new { slots.give(id, Some(state.indexed(&id))) } else { None }
+        };
+
+        let in_order = own.queue.try_serving(state.ageing(own), &mut give);
+        let in_order = in_order.take(limit + SKIPPED_MAX + declined);
+        let mut assigns: Vec<Assign> = in_order.flatten().take(limit).collect();
+
+        let missing = limit - assigns.len();
+        if missing > 0 {
+            assigns.extend(heads(own, limit).into_iter().filter_map(give).take(missing));
+        }
+        assigns
     };
     let waiting = state.queues().filter(|(_, queue)| queue.has_waiting());
     let mut turns: Vec<_> =
-        waiting.flat_map(|(name, _)| of_queue(name).into_iter().enumerate()).collect();
+        waiting.flat_map(|(name, own)| of_queue(name, own).into_iter().enumerate()).collect();
     turns.sort_by_key(|(turn, _)| *turn);
     turns.into_iter().map(|(_, assign)| assign).take(limit).collect()
 }
 
 /// Returns each tenant's first jobs, if the queue is longer than what is walked in serving order.
-fn heads<'a>(state: &'a State, queue: Option<&str>, limit: usize) -> Vec<&'a Job> {
-    let Some(own) = state.queue_of(queue).filter(|it| it.queue.len() > SKIPPED_MAX) else {
+fn heads(own: &FairQueue, limit: usize) -> Vec<JobId> {
+    if own.queue.len() <= SKIPPED_MAX {
         return Vec::new();
-    };
+    }
     let tenants = || own.fair.tenants.iter().filter(|(_, it)| it.queued > 0).map(|(name, _)| name);
     let count = (HEADS_MAX / tenants().count().max(1)).min(limit + SKIPPED_MAX);
-    own.queue.heads(tenants(), count).iter().map(|id| state.indexed(id)).collect()
+    own.queue.heads(tenants(), count)
 }
 
 /// Suggests leases for jobs that are being accepted into one queue: for all of them, or for none.

@@ -1,13 +1,9 @@
 //! The order in which jobs are served.
 //!
-//! Inside a priority jobs go by their start tags, then by acceptance. Among the priorities the head
-//! of each competes: a job of priority p is *due* once (9 - p) × ageing leases were granted since
-//! it was accepted. Those that are due go first, in the order of acceptance; the others by how soon
-//! they will be, the higher priority among equals. So with ageing a job at the head of its priority
-//! is overtaken by at most (9 - p) × ageing jobs that came later, and without it priorities are
-//! strict. Tags, stamps and the count of leases are part of the state: a new leader serves in the
-//! same order.
+//! Inside a priority jobs go by their start tags, then by acceptance. Among the priorities, ageing
+//! decides. Tags and ages are part of the state, so a new leader serves in the same order.
 
+use crate::ageing::{Ageing, Counts};
 use crate::fair::PRIORITIES;
 use crate::job::{Job, JobId};
 use crate::limits::PRIORITY_MAX;
@@ -34,15 +30,6 @@ pub(crate) struct Waiting {
     pub(crate) stamp: u64,
 }
 
-/// How far ageing goes at a moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ageing {
-    /// Leases granted, ever.
-    pub(crate) assigned: u64,
-    /// Leases after which a job counts as one of the next priority; 0: never.
-    pub(crate) jobs: u64,
-}
-
 /// Neighbours that are counted together: `rank` counts blocks, then walks one.
 #[derive(Clone, Copy, Debug)]
 struct Block {
@@ -62,7 +49,7 @@ pub(crate) struct Queue {
     delayed: OrdSet<(u64, JobId)>,
     // All of both, by acceptance.
     arrivals: OrdMap<(Reverse<u8>, u64), JobId>,
-    counts: [usize; PRIORITIES],
+    counts: Counts,
 }
 
 /// A block with more jobs is split into two.
@@ -72,8 +59,7 @@ const BLOCK_JOBS_MIN: usize = 128;
 
 const _: () = assert!(4 * BLOCK_JOBS_MIN <= BLOCK_JOBS_MAX);
 
-/// A rank up to here is exact; beyond, what other priorities have before a job is counted in
-/// blocks.
+/// A rank up to here is exact; beyond, what other priorities have before a job is estimated.
 const RANK_EXACT: usize = 256;
 
 impl PartialEq for Queue {
@@ -102,16 +88,10 @@ impl Place {
     fn last(priority: Reverse<u8>) -> Place {
         Place { priority, tag: u64::MAX, sequence: u64::MAX }
     }
-}
 
-/// When the head of a priority is served, compared with other heads: the least goes first.
-fn turn(place: Place, stamp: u64, ageing: Ageing) -> (u64, u64) {
-    let below = u64::from(PRIORITY_MAX - place.priority.0);
-    if ageing.jobs == 0 {
-        return (below, 0);
+    fn turn(self, stamp: u64, ageing: &Ageing) -> (u64, u64) {
+        ageing.turn(self.priority.0, self.sequence, stamp)
     }
-    let due = stamp.saturating_add(below.saturating_mul(ageing.jobs));
-    if due <= ageing.assigned { (ageing.assigned, place.sequence) } else { (due, below) }
 }
 
 impl Queue {
@@ -130,6 +110,11 @@ impl Queue {
         self.counts[usize::from(priority)]
     }
 
+    /// Counts the jobs of each priority.
+    pub(crate) fn counts(&self) -> &Counts {
+        &self.counts
+    }
+
     /// Returns the job of a priority that was accepted first.
     pub(crate) fn oldest_of(&self, priority: u8) -> Option<JobId> {
         let class = (Reverse(priority), 0)..=(Reverse(priority), u64::MAX);
@@ -137,18 +122,32 @@ impl Queue {
     }
 
     /// Walks the jobs that wait for a slot, in serving order.
-    pub(crate) fn serving(&self, mut ageing: Ageing) -> impl Iterator<Item = JobId> {
+    pub(crate) fn serving(&self, ageing: Ageing) -> impl Iterator<Item = JobId> {
+        self.try_serving(ageing, Some).flatten()
+    }
+
+    /// Calls `lease` for each job in serving order, and yields its results. A job for which it
+    /// returns `None` leaves the turn to the next of its priority.
+    pub(crate) fn try_serving<T>(
+        &self,
+        mut ageing: Ageing,
+        mut lease: impl FnMut(JobId) -> Option<T>,
+    ) -> impl Iterator<Item = Option<T>> {
         let waiting = (0..=PRIORITY_MAX).rev().filter(|priority| self.len_of(*priority) > 0);
         let mut classes: Vec<_> =
             waiting.map(|priority| self.class(Reverse(priority)).peekable()).collect();
         std::iter::from_fn(move || {
             let heads = classes.iter_mut().enumerate().filter_map(|(at, class)| {
-                class.peek().map(|(place, it)| (turn(**place, it.stamp, ageing), at))
+                class.peek().map(|(place, it)| (place.turn(it.stamp, &ageing), at))
             });
             let (_, at) = heads.min()?;
-            // Each that is served makes the others older.
-            ageing.assigned += 1;
-            classes[at].next().map(|(_, waiting)| waiting.job)
+            let (place, waiting) = classes[at].next()?;
+
+            let leased = lease(waiting.job);
+            if leased.is_some() {
+                ageing.serve(place.priority.0, &self.counts);
+            }
+            Some(leased)
         })
     }
 
@@ -182,9 +181,8 @@ impl Queue {
 
     /// Counts the jobs that are served before one that waits for a slot.
     ///
-    /// Exact up to `RANK_EXACT`. Beyond, it ignores that jobs age while they wait, and is off by at
-    /// most a block for each other priority. Its cost is a step for each of those, for each block,
-    /// and for the jobs of one block: some hundreds with a hundred thousand jobs.
+    /// Exact up to `RANK_EXACT`, and an estimate beyond. Its cost is a step for each of those, for
+    /// each block, and for the jobs of one block: some hundreds with a hundred thousand jobs.
     pub(crate) fn rank(&self, job: &Job, ageing: Ageing) -> usize {
         let near = self.serving(ageing).take(RANK_EXACT).position(|it| it == job.id());
         near.unwrap_or_else(|| self.rank_far(job, ageing).max(RANK_EXACT))
@@ -192,20 +190,25 @@ impl Queue {
 
     fn rank_far(&self, job: &Job, ageing: Ageing) -> usize {
         let own = Place::of(job);
-        let mine = turn(own, job.stamp, ageing);
-        let mut rank = 0;
-        let mut begin = None;
-        for (place, block) in &self.blocks {
-            if place.priority != own.priority {
-                let is_before = turn(*place, block.stamp, ageing) < mine;
-                rank += if is_before { block.jobs } else { 0 };
-            } else if *place <= own {
-                // All blocks of its own priority up to its block, which is walked below.
-                rank += begin.replace((*place, block.jobs)).map_or(0, |(_, jobs)| jobs);
+        let (begin, _) = self.block_of(own).expect("a waiting job is counted");
+        let earlier = self.blocks.range(Place::first(own.priority)..begin);
+        let in_earlier_blocks: usize = earlier.map(|(_, block)| block.jobs).sum();
+        let ahead = in_earlier_blocks + self.jobs.range(begin..own).count();
+
+        if let Some(ages) = ageing.ages.filter(|_| ageing.jobs > 0) {
+            // Unlike `counts`, the blocks leave out the jobs in back-off.
+            let mut waiting = [0; PRIORITIES];
+            for (place, block) in &self.blocks {
+                waiting[usize::from(place.priority.0)] += block.jobs;
             }
+            return ages.estimate_rank(own.priority.0, ahead, &waiting, ageing.jobs);
         }
-        let begin = begin.map_or(own, |(place, _)| place);
-        (rank + self.jobs.range(begin..own).count()).min(self.jobs.len().saturating_sub(1))
+
+        let turn = own.turn(job.stamp, &ageing);
+        let others = self.blocks.iter().filter(|(place, block)| {
+            place.priority != own.priority && place.turn(block.stamp, &ageing) < turn
+        });
+        ahead + others.map(|(_, block)| block.jobs).sum::<usize>()
     }
 
     fn class(&self, priority: Reverse<u8>) -> impl Iterator<Item = (&Place, &Waiting)> {

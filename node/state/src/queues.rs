@@ -4,6 +4,7 @@
 //! its own order, fair share, ageing and limits, so that no backlog affects another queue. A named
 //! queue exists only while it has unfinished jobs.
 
+use crate::ageing::Ages;
 use crate::fair::{Fair, PRIORITIES, Tags, Tenant};
 use crate::job::{Job, JobId};
 use crate::limits::{PRIORITY_MAX, SERVED_QUEUE_JOBS_MAX};
@@ -18,6 +19,8 @@ use std::sync::Arc;
 pub(crate) struct FairQueue {
     /// Leases granted since the queue exists, from feature level 2 on.
     pub(crate) assigned: u64,
+    /// All 0 below feature level 26.
+    pub(crate) ages: Ages,
     // Its counts are derived.
     pub(crate) fair: Fair,
     // Derived.

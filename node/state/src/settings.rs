@@ -131,7 +131,7 @@ const AGEING_JOBS: Field = number(
     1_000,
     (0, 1_000_000),
     "leases",
-    "job starts after which a waiting job moves up one priority; 0: no aging",
+    "job starts after which the next job of a priority moves up one level; 0: no aging",
 );
 const BACKOFF_MS_BASE: Field = number(
     "jobs.backoff_ms_base",

@@ -1,5 +1,6 @@
 //! The state as plain data: what a snapshot must hold, and nothing that follows from it.
 
+use crate::ageing::Ages;
 use crate::audit::{self, Invariant, Violation};
 use crate::auth::Auth;
 use crate::cluster::Cluster;
@@ -84,6 +85,9 @@ pub struct Snapshot {
     pub engine_times: BTreeMap<JobId, u32>,
     /// Empty below feature level 25.
     pub webhooks: BTreeMap<JobId, Webhook>,
+    /// The ages of each queue's priorities, unless all are 0; the image queue has no name. Empty
+    /// below feature level 26.
+    pub ages: BTreeMap<Option<Arc<str>>, [u64; PRIORITIES]>,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -116,6 +120,7 @@ impl State {
     /// Copies the state out; jobs are shared. Take a clone of the state first where `apply` must
     /// not wait: that costs O(1).
     pub fn to_snapshot(&self) -> Snapshot {
+        let aged = self.queues().filter(|(_, queue)| queue.ages != Ages::default());
         Snapshot {
             applied: self.applied,
             jobs: self.jobs.values().map(Arc::clone).collect(),
@@ -147,6 +152,7 @@ impl State {
             offers: self.offers.iter().map(|(_, job)| *job).collect(),
             engine_times: self.engine_times.iter().map(|(job, ms)| (*job, *ms)).collect(),
             webhooks: self.webhooks.records.clone().into_iter().collect(),
+            ages: aged.map(|(name, queue)| (name.map(Arc::from), queue.ages.0)).collect(),
             declined: self.declined.clone().into_iter().collect(),
             reference_models: self.reference_models.clone().into_iter().collect(),
         }
@@ -193,6 +199,11 @@ impl State {
         state.images = images.ok_or(SnapshotError::RecordOrder("tenants"))?;
         Arc::clone(&state.regions).workers.keys().for_each(|node| state.index_speed(*node));
         state.restore_served(snapshot.served)?;
+        if !mutants::is(Mutant::AgeingResetAtFailover) {
+            for (name, ages) in snapshot.ages {
+                state.queue_mut(name.as_ref()).ages = Ages(ages);
+            }
+        }
         state.restore_keys(snapshot.keys)?;
         state.webhooks.records = snapshot.webhooks.into_iter().collect();
         state.restore_jobs(snapshot.jobs)?;

@@ -6,6 +6,7 @@
 
 mod write;
 
+use crate::ageing::Ageing;
 use crate::auth::Auth;
 use crate::cluster::Cluster;
 use crate::command::{Submit, TenantKey};
@@ -16,8 +17,8 @@ use crate::keys::{KeyRecord, Keys};
 use crate::lease::Lease;
 use crate::limits;
 use crate::lists::Lists;
+use crate::mutants::FeatureBug;
 use crate::pools::Pool;
-use crate::queue::Ageing;
 use crate::queues::FairQueue;
 use crate::regions::Regions;
 use crate::registry::Registry;
@@ -494,9 +495,14 @@ impl State {
         self.features.0 >= features::SETTINGS
     }
 
+    pub(crate) fn has_ages(&self) -> bool {
+        self.features.0 >= features::RESILIENCE
+    }
+
     pub(crate) fn ageing(&self, queue: &FairQueue) -> Ageing {
         let jobs = if self.has_level_2() { self.settings.queue_ageing_jobs() } else { 0 };
-        Ageing { assigned: queue.assigned, jobs }
+        let uses_ages = self.has_ages() && !FeatureBug::BacklogAgesTogether.is_on();
+        Ageing { assigned: queue.assigned, jobs, ages: uses_ages.then_some(queue.ages) }
     }
 
     pub(crate) fn indexed(&self, job: &JobId) -> &Job {

@@ -74,7 +74,10 @@ pub(crate) fn spoil(snapshot: &mut Snapshot, plant: Option<Plant>) {
     let assigned = snapshot.assigned;
     let waiting = snapshot.jobs.iter_mut().filter(|job| job.phase == Phase::Queued);
     match plant {
-        Some(Plant::ForgetAge) => waiting.for_each(|job| Arc::make_mut(job).stamp = assigned),
+        Some(Plant::ForgetAge) => {
+            waiting.for_each(|job| Arc::make_mut(job).stamp = assigned);
+            snapshot.ages.clear();
+        }
         Some(Plant::ForgetBackoff) => waiting.for_each(|job| Arc::make_mut(job).retry_at_ms = 0),
         Some(Plant::ForgetKeys) => snapshot.keys.clear(),
         _ => {}

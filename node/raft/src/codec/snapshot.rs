@@ -231,6 +231,7 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         pools: snapshot.pools.iter().map(pool_to_proto).collect(),
         offers: snapshot.offers.iter().map(|job| job_bytes(*job)).collect(),
         served: snapshot.served.iter().map(queue_to_proto).collect(),
+        ages: snapshot.ages.iter().map(ages_to_proto).collect(),
         trail: snapshot.trail.iter().map(act_to_proto).collect(),
         cluster: (snapshot.features >= features::CLUSTER_ID)
             .then(|| cluster_to_proto(&snapshot.cluster)),
@@ -268,6 +269,7 @@ fn state_from_proto(
     state.settings = decode_all(snapshot.settings, setting_from_proto)?;
     state.settings_history = decode_all(snapshot.settings_history, version_from_proto)?;
     state.served = decode_all(snapshot.served, queue_from_proto)?;
+    state.ages = decode_all(snapshot.ages, ages_from_proto)?.into_iter().collect();
     state.marked = LogIndex(snapshot.marked);
     state.trail = snapshot.trail.into_iter().map(act_from_proto).collect();
     state.auth = Arc::new(auth_from_proto(snapshot.auth.unwrap_or_default())?);
@@ -320,6 +322,14 @@ fn queue_from_proto(queue: pb::QueueRecord) -> Result<QueueRecord, DecodeError> 
         virtual_times: tags("queue.virtual_times", &queue.virtual_times)?,
         finish_tags: queue.tenants.into_iter().map(tenant_from_proto).collect::<Result<_, _>>()?,
     })
+}
+
+fn ages_to_proto((queue, ages): (&Option<Arc<str>>, &[u64; 10])) -> pb::QueueAges {
+    pb::QueueAges { queue: queue.as_deref().map(str::to_owned), ages: ages.to_vec() }
+}
+
+fn ages_from_proto(record: pb::QueueAges) -> Result<(Option<Arc<str>>, [u64; 10]), DecodeError> {
+    Ok((record.queue.map(Arc::from), tags("queue.ages", &record.ages)?))
 }
 
 fn declined_to_proto((job, nodes): (&JobId, &BTreeSet<NodeId>)) -> pb::DeclinedNodes {

@@ -27,6 +27,7 @@ mod offers;
 mod pools;
 mod regions;
 mod registry;
+mod resilience;
 mod served;
 mod warnings;
 mod webhooks;

@@ -115,6 +115,19 @@ impl State {
         // The end of a request's lease clears its set.
         self.change(job, |job| job.phase = Phase::Queued);
         self.declined.insert(job, nodes);
+        if self.has_ages() {
+            self.undo_ageing(job);
+        }
+    }
+
+    fn undo_ageing(&mut self, job: JobId) {
+        let submit = &self.indexed(&job).submit;
+        let priority = submit.priority;
+        let name = submit.queue.clone();
+        let ageing_jobs = self.settings.queue_ageing_jobs();
+
+        let own = self.queue_mut(name.as_ref());
+        own.ages.decline(priority, own.queue.counts(), ageing_jobs);
     }
 
     /// Takes back the virtual time that a durable job's trial has advanced. A small worker would

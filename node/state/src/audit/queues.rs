@@ -1,6 +1,7 @@
 //! The invariants of the queues of served models and pools.
 
 use super::{Invariant, LEASES_MAX, Violation, WORKER_LEASES_MAX, ensure};
+use crate::ageing::Ages;
 use crate::archive::Archive;
 use crate::features;
 use crate::job::Job;
@@ -29,6 +30,9 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
         let leased: usize = queue.fair.tenants.values().map(|tenant| tenant.leased).sum();
         ensure(queue.leased == leased && queue.queue.is_consistent(), Invariant::S7, || {
             format!("queue {name:?} counts wrongly")
+        })?;
+        ensure(state.has_ages() || queue.ages == Ages::default(), Invariant::S9, || {
+            format!("queue {name:?} has ages below feature level 26")
         })?;
     }
     let mut names = state.served_models().into_iter();

@@ -1,5 +1,6 @@
 //! The tests of the state machine, as one program so that they are linked once.
 
+mod ageing;
 mod archive;
 mod auth;
 mod blame;

@@ -1,4 +1,4 @@
-//! The order of serving: shares among tenants, ageing among priorities, places that last.
+//! The order of serving: shares among tenants, ageing below level 26, places that last.
 
 use crate::story::{apply_audited, check, command};
 use atelier_state::{Assign, Command, JobId, LogIndex, NodeId, Reply, State, limits, place};

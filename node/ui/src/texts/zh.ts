@@ -46,7 +46,7 @@ const settings: Record<string, string> = {
   "models.slowdown_percent_max": "候选版本的试生成比稳定版本慢出此比例时回滚；0：从不",
   "models.transfer_mb_per_s": "每个节点获取模型文件的最高速率；0：不限",
   "pools.tenants": "可使用该池的租户，或 *；留空：ComfyUI 池仅限 default，openai-images 池不限",
-  "queue.ageing_jobs": "每派发多少次，等待中的任务升高一级优先级；0：从不",
+  "queue.ageing_jobs": "每派发多少次，每个优先级的下一个任务升高一级；0：从不",
   "queue.jobs_max": "最多可等待的任务数；超出的会被拒绝，并告知何时重试",
   "queue.paused": "不再派发任务；新任务仍被接受，进行中的继续",
   "queue.tenant_jobs_max": "一个租户最多可有的未完成任务数；0：不另设上限",

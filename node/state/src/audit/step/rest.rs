@@ -9,6 +9,7 @@ use crate::features;
 use crate::fleet::FleetChange;
 use crate::job::{Job, JobId, Phase};
 use crate::keys::{keys_max, request_digest};
+use crate::limits::PRIORITY_MAX;
 use crate::queues::FairQueue;
 use crate::reply::Reply;
 use crate::settings::SettingValue;
@@ -20,6 +21,7 @@ use std::collections::BTreeMap;
 pub(super) fn is_same(before: &State, after: &State) -> bool {
     before.features == after.features
         && before.images.assigned == after.images.assigned
+        && before.images.ages == after.images.ages
         && before.images.fair.virtual_times == after.images.fair.virtual_times
         && tags_changed(&before.images, &after.images).is_empty()
         && before.served == after.served
@@ -82,8 +84,48 @@ impl Step<'_> {
     pub(super) fn check_order(&self) -> Result<(), Violation> {
         let empty = FairQueue::default();
         self.after.queues().try_for_each(|(name, after)| {
-            self.check_order_of(name, self.before.queue_of(name).unwrap_or(&empty), after)
+            let before = self.before.queue_of(name).unwrap_or(&empty);
+            self.check_order_of(name, before, after)?;
+            self.check_ages(name, before, after)
         })
+    }
+
+    /// Checks that only a lease ages the priorities of its queue, and only a decline undoes that.
+    fn check_ages(
+        &self,
+        name: Option<&str>,
+        before: &FairQueue,
+        after: &FairQueue,
+    ) -> Result<(), Violation> {
+        let counts = |job: &&Job| self.before.has_ages() && job.submit.queue.as_deref() == name;
+        let is_declined =
+            |job: &&Job| job.lease().is_some_and(|it| self.after.is_declined(job.id(), it.node));
+        let job = match (self.command, self.reply) {
+            (Command::Assign(assign), Reply::Assigned { .. }) => self.before.job(assign.job),
+            (Command::Revoke(revoke), _) => self.before.job(revoke.job).filter(is_declined),
+            _ => None,
+        };
+        let own = job.filter(counts).map(|job| job.submit.priority);
+
+        for priority in 0..=PRIORITY_MAX {
+            let old = before.ages.0[usize::from(priority)];
+            let new = after.ages.0[usize::from(priority)];
+            let is_own = own == Some(priority);
+            let is_allowed = match self.command {
+                _ if own.is_none() => new == old,
+                Command::Assign(_) if is_own || after.queue.len_of(priority) == 0 => new == 0,
+                Command::Assign(_) => new == old.saturating_add(1),
+                _ => {
+                    let levels = if is_own { PRIORITY_MAX - priority } else { 0 };
+                    let refund_max = u64::from(levels) * self.before.settings.queue_ageing_jobs();
+                    (old.saturating_sub(1)..=old.max(refund_max)).contains(&new)
+                }
+            };
+            ensure(is_allowed, Invariant::S9, || {
+                format!("priority {priority} aged from {old} to {new} by {:?}", self.command)
+            })?;
+        }
+        Ok(())
     }
 
     fn check_order_of(
