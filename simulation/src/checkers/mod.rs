@@ -17,7 +17,7 @@
 //! | artifact | a result is the deterministic function of the parameters | docs/guarantees.md | `artifact` |
 //! | backoff | a failed job is given out again only after its release | docs/queue.md | `backoff` |
 //! | order | a snapshot keeps who is served when, and who is in back-off | docs/queue.md | `order` |
-//! | overtaking | a job lets only more urgent ones pass, and only so many | docs/queue.md | `overtaking` |
+//! | overtaking | an urgent job starts within a bounded number of leases, and a backlog advances | I58 | `overtaking` |
 //! | paused | nothing is given out in a pause | docs/queue.md | `paused` |
 //! | liveness | after the healing every job ends, and a fresh one succeeds | I21 | `liveness` |
 //!

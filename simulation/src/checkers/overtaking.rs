@@ -1,8 +1,12 @@
-//! Nobody waits for ever: a job lets later ones pass only if they are more urgent, and only until it is due.
+//! An urgent job starts within a bounded number of leases, whatever the backlog, and the backlog
+//! still advances (I58).
 //!
-//! A job of priority p is due once (9 - p) × ageing leases were granted since it was accepted. Of its own priority nobody
-//! passes it: all jobs of this rig are one tenant's. Judged is what a leader chooses, since what it has chosen may be
-//! applied much later.
+//! While a job is the next of its priority:
+//! - no later job of that priority starts, since all jobs judged here are one tenant's;
+//! - at most one job of each lower priority starts, so nine in all, and none without ageing;
+//! - once it has waited (9 - priority) × ageing leases, the same holds for the higher priorities.
+//!
+//! A leader's choices are judged instead of the leases, which may be applied much later or never.
 
 use super::{Checker, ensure};
 use crate::history::{Answered, Asked, Fact};
@@ -23,34 +27,43 @@ pub(crate) fn awaits_another_node(job: &Job, round: &[Command]) -> bool {
     job.attempts.len() + 1 == job.submit.attempts_max as usize && round.iter().any(has_failed_there)
 }
 
-/// Counts leases, and remembers when each job came.
+/// Counts leases, and remembers since when each job waits.
 #[derive(Default)]
 pub(super) struct Overtaking {
     // None before feature level 2: there priorities are strict.
     ageing: Option<u64>,
-    granted: u64,
+    leases: Leases,
     accepted: u64,
     jobs: BTreeMap<u32, Arrival>,
+    // The leases that had been granted when each job was first seen waiting.
+    waiting_since: BTreeMap<u32, u64>,
 }
 
 #[derive(Clone, Copy)]
 struct Arrival {
     turn: u64,
-    priority: u8,
-    // Leases that had been granted by then.
+    priority: usize,
+}
+
+/// Leases are numbered from 1.
+#[derive(Clone, Copy, Default)]
+struct Leases {
     granted: u64,
+    latest_by_priority: [u64; 10],
+}
+
+impl Leases {
+    fn grant(&mut self, priority: usize) {
+        self.granted += 1;
+        self.latest_by_priority[priority] = self.granted;
+    }
 }
 
 impl Checker for Overtaking {
     fn see(&mut self, fact: &Fact) -> Result<(), String> {
         match fact {
             Fact::Applied { command, reply, .. } => self.note(command, reply),
-            Fact::Chosen { jobs, others } => {
-                for (chosen_before, job) in jobs.iter().enumerate() {
-                    let granted = self.granted + chosen_before as u64;
-                    others.iter().try_for_each(|other| self.pass(*job, *other, granted))?;
-                }
-            }
+            Fact::Chosen { jobs, others } => self.check_round(jobs, others)?,
             _ => {}
         }
         Ok(())
@@ -62,11 +75,17 @@ impl Overtaking {
         match (command, reply) {
             (Asked::Submit { job, priority, .. }, Answered::Submitted { duplicate: false, .. }) => {
                 self.accepted += 1;
-                let (turn, granted) = (self.accepted, self.granted);
-                self.jobs.insert(*job, Arrival { turn, priority: *priority, granted });
+                let arrival = Arrival { turn: self.accepted, priority: usize::from(*priority) };
+                self.jobs.insert(*job, arrival);
+                self.waiting_since.insert(*job, self.leases.granted);
             }
-            (Asked::Assign { .. }, Answered::Assigned { .. }) if self.ageing.is_some() => {
-                self.granted += 1;
+            (Asked::Assign { job, .. }, Answered::Assigned { .. }) => {
+                self.waiting_since.remove(job);
+                if let Some(arrival) = self.jobs.get(job)
+                    && self.ageing.is_some()
+                {
+                    self.leases.grant(arrival.priority);
+                }
             }
             (Asked::Raise { level: 2.. }, Answered::Done) => {
                 self.ageing.get_or_insert(AGEING_DEFAULT);
@@ -79,27 +98,52 @@ impl Overtaking {
         }
     }
 
-    /// Judges that a job was chosen while another one waits.
-    fn pass(&self, job: u32, other: u32, granted: u64) -> Result<(), String> {
-        let (Some(chosen), Some(waits)) = (self.jobs.get(&job), self.jobs.get(&other)) else {
-            return Err(format!("job {job} was chosen before job {other}, and one never came"));
-        };
-        if chosen.turn < waits.turn {
-            return Ok(());
+    fn check_round(&mut self, jobs: &[u32], others: &[u32]) -> Result<(), String> {
+        for other in others {
+            self.waiting_since.entry(*other).or_insert(self.leases.granted);
         }
-        ensure(chosen.priority > waits.priority, || {
-            format!(
-                "job {job} came after job {other}, is not more urgent, and was chosen before it"
-            )
-        })?;
-        let Some(ageing) = self.ageing.filter(|ageing| *ageing > 0) else { return Ok(()) };
-        let due = u64::from(9 - waits.priority) * ageing;
-        let since = granted - waits.granted;
-        ensure(since < due, || {
-            format!(
-                "job {job} was chosen before job {other}, which was due {due} leases after it came, and {since} were granted"
-            )
+
+        let mut leases = self.leases;
+        for job in jobs {
+            let chosen = self.arrival(*job)?;
+            for other in others {
+                self.check_choice(chosen, *other, &leases)
+                    .map_err(|why| format!("job {job} was chosen before job {other}: {why}"))?;
+            }
+            leases.grant(chosen.priority);
+        }
+        Ok(())
+    }
+
+    /// Judges that a job was chosen while another one waits.
+    fn check_choice(&self, chosen: Arrival, other: u32, leases: &Leases) -> Result<(), String> {
+        let waiting = self.arrival(other)?;
+        if chosen.priority == waiting.priority {
+            return ensure(chosen.turn < waiting.turn, || "it came later".to_owned());
+        }
+
+        let is_more_urgent = chosen.priority > waiting.priority;
+        let Some(ageing) = self.ageing.filter(|ageing| *ageing > 0) else {
+            return ensure(is_more_urgent, || "it is less urgent, and ageing is off".to_owned());
+        };
+
+        let since = self.waiting_since[&other].max(leases.latest_by_priority[waiting.priority]);
+        let previous = leases.latest_by_priority[chosen.priority];
+        if is_more_urgent {
+            let wait_max = (9 - waiting.priority) as u64 * ageing;
+            return ensure(previous <= since + wait_max, || {
+                format!("that backlog has not advanced for {} leases", leases.granted - since)
+            });
+        }
+
+        ensure(previous <= since, || "its lower priority overtakes a second time".to_owned())?;
+        ensure(leases.granted - previous >= ageing, || {
+            format!("its lower priority gets more than one lease in {ageing}")
         })
+    }
+
+    fn arrival(&self, job: u32) -> Result<Arrival, String> {
+        self.jobs.get(&job).copied().ok_or_else(|| format!("job {job} was never accepted"))
     }
 }
 
@@ -116,27 +160,38 @@ mod tests {
         applied(command, Answered::Submitted { job, duplicate: false })
     }
 
-    #[test]
-    fn a_job_lets_more_urgent_ones_pass_until_it_is_due() {
-        let set = Asked::Set { changes: vec![format!("{AGEING}2")] };
-        let mut facts = vec![
-            applied(Asked::Raise { level: 2 }, Answered::Done),
-            applied(set, Answered::Done),
-            submit(1, 8),
-        ];
-        for job in 2..=4 {
-            facts.push(submit(job, 9));
-            facts.push(Fact::Chosen { jobs: vec![job], others: vec![1] });
-            let assign = Asked::Assign { job, node: 1, incarnation: 1 };
-            facts.push(applied(assign, Answered::Assigned { token: u64::from(job) }));
-        }
+    /// Starts jobs of these priorities while one job waits, and counts those that are allowed.
+    fn allowed(ageing: u64, waiting: u8, started: &[u8]) -> usize {
+        let set = Asked::Set { changes: vec![format!("{AGEING}{ageing}")] };
         let mut checker = Overtaking::default();
-        let verdicts: Vec<bool> = facts.iter().map(|fact| checker.see(fact).is_ok()).collect();
-        let broken = verdicts.iter().position(|holds| !holds);
-        assert_eq!(
-            broken,
-            Some(facts.len() - 2),
-            "two leases were granted, and a third one chosen"
-        );
+        for fact in [applied(set, Answered::Done), submit(0, waiting)] {
+            checker.see(&fact).expect("nothing was chosen");
+        }
+
+        for (job, priority) in (1..).zip(started) {
+            let assign = Asked::Assign { job, node: 1, incarnation: 1 };
+            let facts = [
+                submit(job, *priority),
+                Fact::Chosen { jobs: vec![job], others: vec![0] },
+                applied(assign, Answered::Assigned { token: u64::from(job) }),
+            ];
+            if facts.iter().try_for_each(|fact| checker.see(fact)).is_err() {
+                return job as usize - 1;
+            }
+        }
+        started.len()
+    }
+
+    #[test]
+    fn a_backlog_must_advance_unless_ageing_is_off() {
+        assert_eq!(allowed(2, 8, &[9; 10]), 3);
+        assert_eq!(allowed(0, 8, &[9; 10]), 10);
+    }
+
+    #[test]
+    fn each_lower_priority_overtakes_once_and_only_after_a_wait() {
+        assert_eq!(allowed(1, 5, &[9, 0, 1, 2, 0]), 4);
+        assert_eq!(allowed(2, 5, &[9, 0]), 1);
+        assert_eq!(allowed(0, 5, &[9, 0]), 1);
     }
 }

@@ -32,7 +32,38 @@ pub(super) fn plan(seed: u64) -> Plan {
     };
     let requests = requests(rng, &shape, jobs);
     let faults = faults(rng, &shape);
-    Plan { shape, requests, faults }
+
+    let mut plan = Plan { shape, requests, faults };
+    backlogs(&mut Rng::of(seed, "backlogs"), &mut plan);
+    plan
+}
+
+/// Adds deep backlogs at low priorities, and a batch of urgent jobs that arrives while they run.
+fn backlogs(rng: &mut Rng, plan: &mut Plan) {
+    if !rng.chance(20) {
+        return;
+    }
+
+    let at_ms = rng.between(plan.shape.raise_ms..=plan.shape.heal_ms / 2);
+    let batches = rng.between(1..=4);
+    for _ in 0..batches {
+        batch(plan, at_ms, rng.between(0..=4) as u8, rng.between(40..=80) / batches);
+    }
+
+    let slots = plan.shape.workers * u64::from(plan.shape.slots);
+    let urgent_ms = at_ms + rng.below(40 * plan.shape.step_ms / slots);
+    batch(plan, urgent_ms, rng.between(5..=9) as u8, rng.between(1..=40));
+    plan.requests.sort_by_key(|request| request.at_ms);
+}
+
+fn batch(plan: &mut Plan, at_ms: u64, priority: u8, jobs: u64) {
+    let last = plan.requests.iter().map(|request| request.ask.job()).max().unwrap_or(0);
+    for job in last + 1..=last + jobs as u32 {
+        let drawing = Drawing { picture: job, steps: 2, nature: Nature::Fine };
+        let wish = Wish { job, key: None, priority, attempts_max: 3, drawing };
+        plan.requests.push(Request { at_ms, client: 1, ask: Ask::Submit(wish) });
+    }
+    plan.shape.settle_ms += jobs * 1_000;
 }
 
 fn requests(rng: &mut Rng, shape: &Shape, jobs: u64) -> Vec<Request> {

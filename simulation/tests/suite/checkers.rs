@@ -403,7 +403,7 @@ fn other_picture(facts: &mut Vec<Fact>) -> bool {
     true
 }
 
-/// Lets a job that was chosen change places with one that came later and is no more urgent.
+/// Lets a job that was chosen change places with a later one of its priority.
 fn later_first(facts: &mut Vec<Fact>) -> bool {
     let mut came = Vec::new();
     for fact in facts {
@@ -419,7 +419,7 @@ fn later_first(facts: &mut Vec<Fact>) -> bool {
                     continue;
                 };
                 let (Some(chosen), Some(waits)) = (place(*first), place(*last)) else { continue };
-                if chosen < waits && came[chosen].1 >= came[waits].1 {
+                if chosen < waits && came[chosen].1 == came[waits].1 {
                     std::mem::swap(first, last);
                     return true;
                 }
