@@ -10,11 +10,12 @@ use atelier_ports::RaftStatus;
 use atelier_state::State;
 use atelier_state::job::Digest;
 use atelier_state::limits::HOLDERS_MAX;
-use atelier_state::mutants::{self, Mutant};
+use atelier_state::mutants::{self, FeatureBug, Mutant};
 use atelier_state::roster::NodeId;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 
 /// Copies that survive the loss of one machine. Below this, even unresponsive peers are waited for.
@@ -90,11 +91,16 @@ impl Artifacts {
     }
 
     pub(crate) fn goal(&self, status: &RaftStatus) -> Goal {
-        let copies = self.settings.copies.min(status.voters.len().max(1));
+        let mut copies = self.settings.copies;
+        if FeatureBug::CopiesCountVoters.is_on() {
+            copies = copies.min(status.voters.len().max(1));
+        }
         Goal::new(copies, status, &self.state())
     }
 
     /// Sends copies until the goal is met or no candidate is left, and adds each to `holders`.
+    ///
+    /// It also returns at `deadline`, but not before there is a holder.
     pub(crate) async fn copy(
         &self,
         digest: Digest,
@@ -102,7 +108,9 @@ impl Artifacts {
         status: &RaftStatus,
         goal: &Goal,
         holders: &mut Vec<NodeId>,
+        deadline: impl Future<Output = ()>,
     ) {
+        let mut deadline = pin!(deadline);
         let turn = self.rotation.fetch_add(1, Ordering::Relaxed);
         let mut candidates = self.candidates_for_copies(status, turn);
         candidates.retain(|it| !goal.excluded.contains(&it.node));
@@ -138,6 +146,7 @@ impl Artifacts {
                         Err(error) => self.note_failure(node, "copy", &error),
                     }
                 }
+                () = &mut deadline, if !holders.is_empty() => break,
                 () = hedge => overdue.append(&mut expected),
             }
         }

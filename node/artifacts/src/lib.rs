@@ -22,6 +22,7 @@ pub mod models;
 mod peers;
 mod repair;
 mod reserve;
+mod stall;
 mod uploads;
 mod wire;
 
@@ -39,7 +40,7 @@ use atelier_ports::tasks;
 use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, RaftStatus};
 use atelier_state::State;
-use atelier_state::job::Digest;
+use atelier_state::job::{Digest, JobId};
 use atelier_state::limits::HOLDERS_MAX;
 use atelier_state::mutants::{self, Mutant};
 use atelier_state::roster::NodeId;
@@ -63,17 +64,17 @@ pub struct ArtifactSettings {
     /// Name of the cluster; peers of another one refuse.
     pub cluster: String,
     /// Peers that shall have an artifact before it is named in the log, this one included; never
-    /// more than there are voters. Default 2: any one machine may be lost. If labels name two regions,
-    /// one copy is in another region, even where that exceeds this number.
+    /// more than there are members. Default 2: any one machine may be lost. If labels name two
+    /// regions, one copy is in another region, even where that exceeds this number.
     pub copies: usize,
-    /// For all copies together. Then the job completes with those there are. Default 20 s.
+    /// For all copies together. Then the job completes with those there are, and repair makes the
+    /// others. Default 20 s.
     pub copy_deadline: Duration,
-    /// For one call to one peer, beside the time that its bytes take at `bytes_per_second`. Default
-    /// 3 s.
+    /// For a peer to respond. A transfer to or from a peer that responds may take longer. Default 3 s.
     pub call: Duration,
     /// After this, plus the time that the bytes take, the next peer is asked as well. Default 0.5 s.
     pub hedge: Duration,
-    /// The slowest link that is waited for. Default 2 MiB a second.
+    /// The rate that `hedge` expects of a link. Default 2 MiB a second.
     pub bytes_per_second: u64,
     /// A peer that failed is asked last for this long. Default 10 s.
     pub shy: Duration,
@@ -193,8 +194,10 @@ pub struct Artifacts {
     last_report: Mutex<Option<Arc<inventory::Report>>>,
     // The last known holders of this node's blobs that the log names none for; renewed by each repair.
     located: Mutex<BTreeMap<Digest, Vec<NodeId>>>,
-    // The holders of each artifact that is in one region only; renewed in the same way.
+    // The holders of each artifact that lacks a copy or a region; renewed in the same way.
     exposed: Mutex<BTreeMap<Digest, Vec<NodeId>>>,
+    // When the repair of a blob last failed, while it lacks a copy.
+    repair_failed_at: Mutex<BTreeMap<Digest, Duration>>,
 }
 
 impl Artifacts {
@@ -226,6 +229,7 @@ impl Artifacts {
             last_report,
             located,
             exposed,
+            repair_failed_at: Mutex::default(),
         }
     }
 
@@ -269,12 +273,33 @@ impl Artifacts {
     /// # Errors
     /// As [`Artifacts::put`], and only where no other peer took it either.
     pub async fn keep(&self, bytes: Bytes) -> Result<Kept, KeepError> {
-        self.keep_as(name_of(&bytes).await?, bytes).await
+        self.keep_result(None, bytes).await
     }
 
-    async fn keep_as(&self, digest: Digest, bytes: Bytes) -> Result<Kept, KeepError> {
+    /// As [`Artifacts::keep`], for a job's result. The wait for copies counts towards the job's time
+    /// limit, so it ends after a tenth of that, or after `call` if that is longer.
+    ///
+    /// # Errors
+    /// As [`Artifacts::keep`].
+    pub async fn keep_result(&self, job: Option<JobId>, bytes: Bytes) -> Result<Kept, KeepError> {
+        let ArtifactSettings { call, copy_deadline, .. } = self.settings;
+        let wait = match job.and_then(|job| Some(self.state().job(job)?.submit.max_runtime_s)) {
+            None | Some(0) => copy_deadline,
+            Some(limit_s) => {
+                (Duration::from_secs(limit_s.into()) / 10).max(call).min(copy_deadline)
+            }
+        };
+        self.keep_as(name_of(&bytes).await?, bytes, wait).await
+    }
+
+    async fn keep_as(
+        &self,
+        digest: Digest,
+        bytes: Bytes,
+        wait: Duration,
+    ) -> Result<Kept, KeepError> {
         let kept_here = self.store(digest, bytes.clone()).await;
-        let status = self.parts.status.borrow().clone();
+        let mut status = self.parts.status.borrow().clone();
         let goal = self.goal(&status);
         let wanted = goal.copies;
         let mut holders = Vec::new();
@@ -289,12 +314,14 @@ impl Artifacts {
             holders.extend(status.voters.iter().filter(|node| **node != status.node));
             holders.truncate(wanted);
         }
-        let late = self.parts.clock.sleep(self.settings.copy_deadline);
-        tokio::select! {
-            biased;
-            () = self.copy(digest, &bytes, &status, &goal, &mut holders) => {}
-            () = late => {}
+        // A sole voter works on without any other member. Asking a dead one would slow every job.
+        if kept_here.is_ok() && status.voters.len() == 1 {
+            let unresponsive = self.unresponsive();
+            status.learners.retain(|node| !unresponsive.contains(node));
         }
+
+        let deadline = self.parts.clock.sleep(wait);
+        self.copy(digest, &bytes, &status, &goal, &mut holders, deadline).await;
         if holders.len() < wanted {
             tracing::warn!(
                 node = %status.node, %digest, copies = holders.len(), wanted,
@@ -302,9 +329,8 @@ impl Artifacts {
             );
         }
         match kept_here {
-            Ok(()) => self.note_regions(digest, &goal, &holders),
             Err(error) if holders.is_empty() => return Err(error.into()),
-            Err(_) => {}
+            _ => self.note_holders(digest, &goal, &holders),
         }
         // A late copy in another region may exceed the limit. It is the last one, and must stay.
         while holders.len() > HOLDERS_MAX {

@@ -4,18 +4,23 @@
 //! node, so it finds a later copy too. A member that is down is presumed to keep what it had until it
 //! is removed, so that a restart copies nothing.
 
+mod lanes;
+mod schedule;
+
 use super::copies::Goal;
 use super::inventory::{Care, Need, Owner, Scope};
 use super::models::blocking;
-use super::{Artifacts, FetchError, until};
+use super::{Artifacts, FetchError};
 use atelier_ports::RaftStatus;
 use atelier_ports::blob_store::ShelfError;
 use atelier_ports::model_store::ModelStore;
 use atelier_state::job::Digest;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::roster::NodeId;
+use futures_util::future::join_all;
 use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
 use std::time::Duration;
 
 /// Between two checks whether a region has come back or a label has changed.
@@ -30,15 +35,19 @@ pub(crate) enum CopyError {
     NotTaken(String),
 }
 
-/// The goal and the unresponsive nodes when a repair began.
-type Conditions = (Goal, BTreeSet<NodeId>);
+/// A blob that lacks a copy, and its holders.
+type Short = (Need, Vec<NodeId>);
 
 impl Artifacts {
     /// Returns how many artifacts lack a copy in a second region.
     ///
     /// Each is counted by the node that repairs it, so the cluster's figure is the sum.
     pub fn in_one_region(&self) -> u64 {
-        self.exposed().len() as u64
+        let status = self.parts.status.borrow().clone();
+        let goal = self.goal(&status);
+        let counts =
+            |holders: &&Vec<NodeId>| goal.lacks_region(holders) && holders.contains(&status.node);
+        self.exposed().values().filter(counts).count() as u64
     }
 
     /// Makes the missing copies of this node's blobs, and returns how many it made.
@@ -52,30 +61,10 @@ impl Artifacts {
         if !status.follows_closely() {
             return Ok(0);
         }
-        let goal = self.goal(&status);
-        let mut short = self.find_short(&status, &goal).await?;
-        // A model takes minutes, and must not hold up the images.
-        short.sort_by_key(|(need, _)| need.file.map(|file| file.bytes));
-        let (mut sent, mut takes_images) = (0, true);
-        for (need, mut holders) in short {
-            let (is_image, before) = (need.file.is_none(), holders.len());
-            if is_image && !takes_images {
-                continue;
-            }
-            let copied =
-                self.copy_blob(&need, &status, &goal.for_care(need.care), &mut holders).await;
-            if holders.len() == before {
-                // If no peer takes an image now, the rest waits for the next repair.
-                takes_images &= !matches!(copied, Err(CopyError::NotTaken(_)));
-                continue;
-            }
-            sent += holders.len() - before;
-            if is_image {
-                self.note_regions(need.digest, &goal, &holders);
-            }
-            self.located.lock().insert(need.digest, holders);
-        }
-        Ok(sent)
+
+        let short = self.find_short(&status, &self.goal(&status)).await?;
+        let lanes = self.sort_into_lanes(short).await.into_values();
+        Ok(join_all(lanes.map(|blobs| self.repair_lane(blobs))).await.into_iter().sum())
     }
 
     /// Copies a blob from any node until `holders` meet the goal.
@@ -98,7 +87,7 @@ impl Artifacts {
             }
         } else {
             let bytes = self.fetch(need.digest).await?;
-            self.copy(need.digest, &bytes, status, goal, holders).await;
+            self.copy(need.digest, &bytes, status, goal, holders, pending()).await;
             if is_own_turn(holders) {
                 stored_here =
                     Some(self.store(need.digest, bytes).await.map_err(|it| it.to_string()));
@@ -113,21 +102,21 @@ impl Artifacts {
         if goal.is_met(holders) { Ok(()) } else { Err(CopyError::NotTaken(detail)) }
     }
 
-    /// Lists the blobs that this node must repair, with their holders, and recounts the images in
-    /// one region.
-    async fn find_short(
-        &self,
-        status: &RaftStatus,
-        goal: &Goal,
-    ) -> Result<Vec<(Need, Vec<NodeId>)>, ShelfError> {
+    /// Lists the blobs that this node must repair, with their holders, and recounts the images that
+    /// lack a copy.
+    async fn find_short(&self, status: &RaftStatus, goal: &Goal) -> Result<Vec<Short>, ShelfError> {
         // Read before the listing, so that an artifact which is stored meanwhile stays counted.
         let (exposed, known) = (self.exposed().clone(), self.located.lock().clone());
         let (here, mut survey) =
             (self.parts.shelf.list().await?, self.survey(Scope::All, goal).await);
         let (mut left, mut uploads) = (std::mem::take(&mut survey.left), exposed.clone());
         let state = self.state();
+        let all_respond = self.unresponsive().is_empty();
         let select = move || {
-            let here = BTreeSet::from_iter(here.into_iter().map(|(digest, _)| digest));
+            let mut here = BTreeSet::from_iter(here.into_iter().map(|(digest, _)| digest));
+            // What this node has only passed on is left to its holders if a member is down, because
+            // they check their blobs when it returns.
+            here.extend(uploads.keys().filter(|_| all_respond));
             left.iter().for_each(|need| drop(uploads.remove(&need.digest)));
             let uploads = uploads.into_keys().filter(|digest| !state.is_archived(digest));
             left.extend(uploads.map(|digest| Need::image(digest, Owner::Upload, Care::Replicated)));
@@ -149,11 +138,13 @@ impl Artifacts {
                 // A file that no member has may be in the bucket.
                 let is_own = match confirmed.first() {
                     Some(first) => *first == status.node || need.owner == Owner::Upload,
-                    None => status.is_leader && silent.is_empty(),
+                    None => need.file.is_some() && status.is_leader && silent.is_empty(),
                 };
-                // The other holders of an input or a catalog do not know that it is in one region.
+                // The holders of an input, a catalog or what was passed on do not know what it lacks.
                 let is_input = matches!(need.owner, Owner::Input(_) | Owner::Catalog(_));
-                let is_own = is_own || is_input && exposed.contains_key(&need.digest);
+                let is_unnoticed =
+                    !confirmed.is_empty() && (is_input || !confirmed.contains(&status.node));
+                let is_own = is_own || is_unnoticed && exposed.contains_key(&need.digest);
                 if is_own && !goal.for_care(need.care).is_met(&holders) {
                     short.push((need, holders));
                 }
@@ -162,61 +153,16 @@ impl Artifacts {
         *self.located.lock() = located;
         self.exposed().retain(|digest, _| !exposed.contains_key(digest));
         for (need, holders) in short.iter().filter(|(need, _)| need.file.is_none()) {
-            self.note_regions(need.digest, goal, holders);
+            self.note_holders(need.digest, goal, holders);
         }
         Ok(short)
     }
 
-    /// Repairs after a change of members, labels or responsive nodes, and at every collection
-    /// interval. A change of members cannot wait: the next one to leave may have the last copy.
-    pub(crate) async fn run_repairs(&self) {
-        let mut status = self.parts.status.clone();
-        let mut known = status.borrow().clone();
-        let mut conditions = Conditions::default();
-        loop {
-            // Votes count as well: there are no more copies than voters.
-            let has_changed =
-                |now: &RaftStatus| now.addresses != known.addresses || now.voters != known.voters;
-            tokio::select! {
-                biased;
-                () = until(&mut status, has_changed) => self.verified.lock().clear(),
-                () = self.regions_need_repair(&conditions) => {}
-                () = self.parts.clock.sleep(self.settings.collect_every) => {}
-            }
-            until(&mut status, RaftStatus::follows_closely).await;
-            known = status.borrow().clone();
-            conditions = (self.goal(&known), self.unresponsive());
-            match self.replace_lost().await {
-                Ok(0) => {}
-                Ok(sent) => tracing::info!(sent, "lost copies were replaced"),
-                Err(error) => tracing::warn!(%error, "lost copies of artifacts were not replaced"),
-            }
-        }
-    }
-
-    /// Returns when a repair may achieve more across regions than the last one did.
-    async fn regions_need_repair(&self, (before, unresponsive): &Conditions) {
-        loop {
-            self.parts.clock.sleep(CHECK_EVERY).await;
-            let status = self.parts.status.borrow().clone();
-            let goal = self.goal(&status);
-            let mut candidates = self.candidates_for_copies(&status, 0);
-            candidates.retain(|it| !it.is_unresponsive && !it.has_failed);
-            let has_target = |holders: &Vec<NodeId>| goal.next(holders, &candidates).is_some();
-            if goal.regions != before.regions
-                || (!goal.regions.is_empty() && self.unresponsive() != *unresponsive)
-                || self.exposed().values().next().is_some_and(has_target)
-            {
-                return;
-            }
-        }
-    }
-
-    /// Records whether an artifact is in one region only.
-    pub(crate) fn note_regions(&self, digest: Digest, goal: &Goal, holders: &[NodeId]) {
-        match goal.lacks_region(holders) {
-            true => self.exposed().insert(digest, holders.to_vec()),
-            false => self.exposed().remove(&digest),
+    /// Records whether an artifact lacks a copy or a region.
+    pub(crate) fn note_holders(&self, digest: Digest, goal: &Goal, holders: &[NodeId]) {
+        match goal.is_met(holders) {
+            true => self.exposed().remove(&digest),
+            false => self.exposed().insert(digest, holders.to_vec()),
         };
     }
 

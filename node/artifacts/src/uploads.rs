@@ -27,6 +27,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tonic::Status;
 
+/// For the copies of an upload, whose client waits 10 s by default. Repair makes slower ones.
+const COPY_WAIT: Duration = Duration::from_secs(6);
 /// The gRPC metadata in which the copy of an upload names its tenant. Older nodes ignore it.
 pub const UPLOAD_TENANT: &str = "atelier-upload-tenant-bin";
 /// The gRPC metadata in which a node that refuses such a copy gives the tenant's bytes and its limit.
@@ -129,7 +131,7 @@ impl Artifacts {
     pub async fn keep_upload(&self, tenant: &str, bytes: Bytes) -> Result<Kept, UploadError> {
         let digest = name_of(&bytes).await?;
         let _reservation = self.reserve(tenant, digest, bytes.len() as u64, false).await?;
-        let kept = self.keep_as(digest, bytes).await;
+        let kept = self.keep_as(digest, bytes, self.settings.copy_deadline.min(COPY_WAIT)).await;
         // A node that stores no images learns of the limit only from the others.
         let refused = self.uploads.ledger.lock().swap_refusal(digest, None);
         kept.map_err(|error| match refused {

@@ -2,10 +2,12 @@
 
 use super::checkpoints::CheckpointError;
 use super::peers::Candidate;
+use super::stall::{Probe, STALL_MAX, time_at_floor};
 use super::{ARTIFACT_BYTES_MAX, Artifacts, digest_of};
 use atelier_ports::{DialError, Purpose};
 use atelier_proto::peer::v1::{FetchArtifactRequest, PutArtifactChunk};
 use atelier_state::job::Digest;
+use atelier_state::mutants::FeatureBug;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream;
 use std::time::Duration;
@@ -25,6 +27,8 @@ pub(super) enum CallError {
     Status(#[from] Box<Status>),
     #[error("no answer within {0:?}")]
     Late(Duration),
+    #[error("it does not respond")]
+    Unresponsive,
     #[error("its bytes have another digest")]
     Corrupt,
     #[error("its bytes are more than {ARTIFACT_BYTES_MAX}")]
@@ -82,9 +86,13 @@ impl Artifacts {
             let tenant = tonic::metadata::BinaryMetadataValue::from_bytes(tenant.as_bytes());
             request.metadata_mut().insert_bin(crate::UPLOAD_TENANT, tenant);
         }
-        let within = self.patience(bytes.len());
+        let within = match FeatureBug::SlowCopyTimesOut.is_on() {
+            true => self.settings.call + self.hedge_delay(bytes.len() as u64),
+            false => time_at_floor(bytes.len() as u64),
+        };
 
-        let reply = self.parts.clock.timeout(within, peer.put_artifact(request)).await;
+        let reply = Box::pin(self.parts.clock.timeout(within, peer.put_artifact(request)));
+        let reply = self.probe(to, digest).during(reply).await.ok_or(CallError::Unresponsive)?;
         if let Err(status) = reply.ok_or(CallError::Late(within))? {
             self.uploads.note_refusal(digest, &status);
             return Err(Box::new(status).into());
@@ -105,8 +113,8 @@ impl Artifacts {
 
         let clock = &self.parts.clock;
         let fetched = async {
-            let head = clock.timeout(self.settings.call, peer.get_artifact(request)).await;
-            let mut chunks = match head.ok_or(CallError::Late(self.settings.call))? {
+            let head = clock.timeout(STALL_MAX, peer.get_artifact(request)).await;
+            let mut chunks = match head.ok_or(CallError::Late(STALL_MAX))? {
                 Ok(reply) => reply.into_inner(),
                 Err(status) if status.code() == Code::NotFound => return Ok(None),
                 Err(status) => return Err(CallError::from(Box::new(status))),
@@ -114,10 +122,8 @@ impl Artifacts {
 
             let mut bytes = BytesMut::new();
             loop {
-                // Each chunk has its own time: an artifact's length is not known beforehand.
-                let within = self.patience(CHUNK_BYTES);
-                let chunk = clock.timeout(within, chunks.message()).await;
-                let chunk = chunk.ok_or(CallError::Late(within))?.map_err(Box::new)?;
+                let chunk = clock.timeout(STALL_MAX, chunks.message()).await;
+                let chunk = chunk.ok_or(CallError::Late(STALL_MAX))?.map_err(Box::new)?;
                 let Some(chunk) = chunk else { return Ok(Some(bytes.freeze())) };
                 if bytes.len() + chunk.data.len() > ARTIFACT_BYTES_MAX {
                     return Err(CallError::TooLarge);
@@ -126,15 +132,23 @@ impl Artifacts {
             }
         };
 
-        // The whole has the time of the largest artifact.
-        let within = self.patience(ARTIFACT_BYTES_MAX);
-        let bytes = clock.timeout(within, fetched).await.ok_or(CallError::Late(within))??;
+        // Only a peer that sends short chunks can reach this limit.
+        let within = time_at_floor(ARTIFACT_BYTES_MAX as u64);
+        let fetched = Box::pin(clock.timeout(within, fetched));
+        let fetched = self.probe(from, digest).during(fetched).await;
+        let bytes = fetched.ok_or(CallError::Unresponsive)?.ok_or(CallError::Late(within))??;
         let Some(bytes) = bytes else { return Ok(None) };
         if digest_of(&bytes).await == digest { Ok(Some(bytes)) } else { Err(CallError::Corrupt) }
     }
 
-    fn patience(&self, bytes: usize) -> Duration {
-        let bytes = u64::try_from(bytes).expect("a usize fits");
-        self.settings.call + Duration::from_secs(bytes / self.settings.bytes_per_second)
+    pub(super) fn probe<'a>(&'a self, peer: &'a Candidate, digest: Digest) -> Probe<'a> {
+        Probe {
+            clock: &*self.parts.clock,
+            lines: &self.parts.lines,
+            address: &peer.address,
+            purpose: Purpose::Artifact,
+            question: self.question([digest].into_iter()),
+            timeout: self.settings.call,
+        }
     }
 }

@@ -55,8 +55,10 @@ const ARRIVALS_MAX: usize = 8;
 const ARRIVAL_WAIT: Duration = Duration::from_millis(250);
 /// Artifacts that leave at a time, each held in memory. At the brim RESOURCE_EXHAUSTED.
 const DEPARTURES_MAX: usize = 16;
-/// For the next chunk of an arriving artifact.
-const CHUNK_WAIT: Duration = Duration::from_secs(10);
+/// An arriving artifact must grow by [`PROGRESS_BYTES_MIN`] in this time. Its write gets as long.
+const STALL_MAX: Duration = Duration::from_secs(60);
+/// One full chunk, so that a trickle does not keep its place for ever.
+const PROGRESS_BYTES_MIN: usize = 256 * 1024;
 
 /// What the service hands on to.
 #[derive(Clone)]
@@ -209,8 +211,12 @@ impl PeerService {
     ) -> Result<(Digest, Bytes), Status> {
         let mut digest = None;
         let mut bytes = BytesMut::new();
+        let clock = &self.parts.clock;
+        let begun = clock.now();
         loop {
-            let Some(chunk) = self.parts.clock.timeout(CHUNK_WAIT, chunks.message()).await else {
+            let earned = STALL_MAX * (1 + bytes.len() / PROGRESS_BYTES_MIN) as u32;
+            let wait = (begun + earned).saturating_sub(clock.now()).min(STALL_MAX);
+            let Some(chunk) = clock.timeout(wait, chunks.message()).await else {
                 return Err(Status::deadline_exceeded("the next chunk did not come in time"));
             };
             let Some(chunk) = chunk? else { break };
@@ -300,11 +306,14 @@ impl Peer for PeerService {
         let tenant = request.metadata().get_bin(UPLOAD_TENANT).and_then(|it| it.to_bytes().ok());
         let tenant = tenant.map(|it| String::from_utf8_lossy(&it).into_owned());
         let (digest, bytes) = self.collect_chunks(request.into_inner()).await?;
-        let stored = match tenant {
-            Some(tenant) => self.parts.artifacts.put_upload_as(&tenant, digest, bytes).await,
-            None => self.parts.artifacts.put_as(digest, bytes).await.map_err(UploadError::Keep),
+        let store = async {
+            match tenant {
+                Some(tenant) => self.parts.artifacts.put_upload_as(&tenant, digest, bytes).await,
+                None => self.parts.artifacts.put_as(digest, bytes).await.map_err(UploadError::Keep),
+            }
         };
-        match stored {
+        let stored = self.parts.clock.timeout(STALL_MAX, store).await;
+        match stored.ok_or_else(|| Status::deadline_exceeded("the disk does not respond"))? {
             Ok(()) => Ok(Response::new(PutArtifactReply {})),
             Err(UploadError::Keep(error @ (KeepError::TooLarge(_) | KeepError::Digest { .. }))) => {
                 Err(Status::invalid_argument(error.to_string()))

@@ -12,8 +12,14 @@ use atelier_proto::peer::v1::inventory_client::InventoryClient;
 use atelier_proto::peer::v1::peer_client::PeerClient;
 use atelier_proto::peer::v1::relay_client::RelayClient;
 use atelier_state::limits::NODES_MAX;
+use http_body_util::BodyExt;
+use hyper::Response;
+use hyper::body::{Bytes, Frame};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use tonic::body::Body;
+use tower::ServiceExt;
 
 /// The largest message between nodes, in bytes: a checkpoint with 12 MiB of latents.
 pub const MESSAGE_BYTES_MAX: usize = (12 * 1024 + 64) * 1024;
@@ -67,6 +73,26 @@ impl Lines {
         Ok(FilesClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
+    /// As [`Lines::files`], and adds the bytes of each response to `received` as they arrive.
+    ///
+    /// # Errors
+    /// The address is invalid.
+    pub fn metered_files(
+        &self,
+        address: &str,
+        received: Arc<AtomicUsize>,
+    ) -> Result<FilesClient<Line>, DialError> {
+        let count = move |frame: Frame<Bytes>| {
+            received.fetch_add(frame.data_ref().map_or(0, Bytes::len), Ordering::Relaxed);
+            frame
+        };
+        let meter =
+            move |response: Response<Body>| response.map(|body| Body::new(body.map_frame(count)));
+
+        let line = Line::new(self.line(address, Purpose::Model)?.map_response(meter));
+        Ok(FilesClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
     /// Returns a client that asks a peer about its cluster token and its anonymous callers.
     ///
     /// # Errors
@@ -75,12 +101,12 @@ impl Lines {
         Ok(CredentialsClient::new(self.line(address, Purpose::Control)?))
     }
 
-    /// Returns a client that asks a peer which artifacts it has.
+    /// Returns a client that asks a peer which artifacts it has. It does not wait behind transfers.
     ///
     /// # Errors
     /// The address is invalid.
     pub fn inventory(&self, address: &str) -> Result<InventoryClient<Line>, DialError> {
-        Ok(InventoryClient::new(self.line(address, Purpose::Artifact)?))
+        Ok(InventoryClient::new(self.line(address, Purpose::Control)?))
     }
 
     /// Returns a client that asks a peer about its access policy.

@@ -8,6 +8,7 @@ use atelier_ports::{Clock, Dial, DialError, Entropy, Line, Purpose};
 use atelier_proto::line;
 use atelier_state::mutants::{self, Mutant};
 use futures_util::future::BoxFuture;
+use socket2::SockRef;
 use std::fs::File;
 use std::future::Future;
 use std::io::{self, Read};
@@ -22,6 +23,10 @@ pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_MS: u64 = 2_000;
 /// A connection that gives no sign of life for this long is dropped.
 const KEEP_ALIVE_TIMEOUT_MS: u64 = 2_000;
+/// The same for a connection that carries files, where a ping waits behind the socket's buffer.
+const BULK_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A connection on which TCP delivers nothing for this long is dropped, whatever it carries.
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
 /// Bytes that may be under way on one stream.
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 /// Bytes that may be under way on one connection. Larger than a stream's, so a stream that stalls stops no other.
@@ -109,14 +114,25 @@ impl TonicDial {
 }
 
 impl Dial for TonicDial {
-    fn line(&self, address: &str, _purpose: Purpose) -> Result<Line, DialError> {
+    fn line(&self, address: &str, purpose: Purpose) -> Result<Line, DialError> {
         let connect = |place: String| async move { connect_to_peer(&place).await };
-        Ok(line::over_connections(&unbounded_endpoint(address)?, connect))
+        Ok(line::over_connections(&endpoint_for(address, purpose)?, connect))
     }
 }
 
 pub(crate) async fn connect_to_peer(place: &str) -> io::Result<TcpStream> {
-    tcp::connect(Resolver::system(), place, CONNECT_MAX).await
+    let socket = tcp::connect(Resolver::system(), place, CONNECT_MAX).await?;
+    SockRef::from(&socket).set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
+    Ok(socket)
+}
+
+/// Returns a peer's HTTP/2 settings for one purpose.
+pub(crate) fn endpoint_for(address: &str, purpose: Purpose) -> Result<Endpoint, DialError> {
+    let endpoint = unbounded_endpoint(address)?;
+    Ok(match purpose {
+        Purpose::Artifact | Purpose::Model => endpoint.keep_alive_timeout(BULK_KEEP_ALIVE_TIMEOUT),
+        _ => endpoint,
+    })
 }
 
 /// Returns a peer's HTTP/2 settings. They have no connection timeout, which would include DNS.

@@ -52,7 +52,7 @@ impl Artifacts {
             .collect()
     }
 
-    pub(super) fn question(&self, digests: impl Iterator<Item = Digest>) -> FindArtifactsRequest {
+    pub(crate) fn question(&self, digests: impl Iterator<Item = Digest>) -> FindArtifactsRequest {
         let digests = digests.map(|digest| Bytes::copy_from_slice(&digest.0)).collect();
         FindArtifactsRequest {
             cluster: self.settings.cluster.clone(),

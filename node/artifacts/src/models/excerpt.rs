@@ -47,7 +47,8 @@ impl Models {
             return Some(reply);
         }
         for mut peer in peers {
-            if let Ok(reply) = self.call(READ_TIMEOUT, peer.files.read_lora(request.clone())).await
+            if let Ok(reply) =
+                self.call(&peer.address, READ_TIMEOUT, peer.files.read_lora(request.clone())).await
             {
                 return Some(reply);
             }

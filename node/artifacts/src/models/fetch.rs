@@ -3,9 +3,11 @@
 
 use super::hashing::is_outline;
 use super::partial::{Partial, PieceError};
-use super::peers::Peer;
+use super::peers::{Peer, stalled};
 use super::service::blob_to_wire;
 use super::{Models, Origin, blocking, bucket, disk_error, unavailable};
+use crate::stall::{STALL_MAX, time_at_floor};
+use crate::wire::CHUNK_BYTES;
 use atelier_ports::model_store::ModelStoreError;
 use atelier_proto::peer::v1::{GetOutlineRequest, GetPieceRequest};
 use atelier_proto::pieces;
@@ -15,12 +17,13 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tonic::{Code, Status};
 
 /// Pieces that a node has requested and not yet written, over all its fetches; others wait.
 pub(super) const PIECES_IN_FLIGHT: usize = 4;
-/// For one request, besides the time to hash a file.
+/// For an outline, besides the time to hash a file.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The slowest disk that is waited for while a peer computes an outline.
 const HASHED_BYTES_PER_S_MIN: u64 = 10_000_000;
@@ -153,14 +156,17 @@ impl Models {
     }
 
     async fn request_outline(&self, source: Source<'_>, blob: Blob) -> Result<Bytes, Status> {
-        let mut files = match source {
-            Source::Peer(peer) => peer.files.clone(),
+        let peer = match source {
+            Source::Peer(peer) => peer,
             Source::Origin(origin) => return origin.outline(blob).await,
         };
         let (cluster, file) = (self.parts.cluster.clone(), Some(blob_to_wire(blob)));
         let timeout = REQUEST_TIMEOUT + Duration::from_secs(blob.bytes / HASHED_BYTES_PER_S_MIN);
         let request = GetOutlineRequest { cluster, file };
-        Ok(self.call(timeout, files.get_outline(request)).await?.outline)
+        Ok(self
+            .call(&peer.address, timeout, peer.files.clone().get_outline(request))
+            .await?
+            .outline)
     }
 
     async fn request_piece(
@@ -170,13 +176,31 @@ impl Models {
         piece: u32,
         verify: bool,
     ) -> Result<Bytes, Status> {
-        let mut files = match source {
-            Source::Peer(peer) => peer.files.clone(),
+        let peer = match source {
+            Source::Peer(peer) => peer,
             Source::Origin(origin) => return origin.piece(blob, piece, verify).await,
         };
         let (cluster, file) = (self.parts.cluster.clone(), Some(blob_to_wire(blob)));
         let request = GetPieceRequest { cluster, file, piece, verify };
-        Ok(self.call(REQUEST_TIMEOUT, files.get_piece(request)).await?.data)
+
+        let received = Arc::new(AtomicUsize::new(0));
+        let files = self.parts.lines.metered_files(&peer.address, received.clone());
+        let mut files = files.map_err(|error| Status::unavailable(error.to_string()))?;
+        let timeout = time_at_floor(pieces::PIECE_BYTES);
+        tokio::select! {
+            biased;
+            reply = self.call(&peer.address, timeout, files.get_piece(request)) => Ok(reply?.data),
+            () = self.until_piece_stalls(&received) => Err(stalled()),
+        }
+    }
+
+    async fn until_piece_stalls(&self, received: &AtomicUsize) {
+        loop {
+            self.parts.clock.sleep(STALL_MAX).await;
+            if received.swap(0, Ordering::Relaxed) < CHUNK_BYTES {
+                return;
+            }
+        }
     }
 }
 

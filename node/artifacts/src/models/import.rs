@@ -49,7 +49,7 @@ impl Models {
         let timeout = if refresh { REFRESH_TIMEOUT } else { QUERY_TIMEOUT };
         let ask = |mut peer: Peer| async move {
             let request = ListLibraryRequest { cluster: self.parts.cluster.clone(), refresh };
-            let reply = self.call(timeout, peer.files.list_library(request)).await;
+            let reply = self.call(&peer.address, timeout, peer.files.list_library(request)).await;
             (peer.node, reply.unwrap_or_default().loras)
         };
         let others = join_all(self.peers().into_iter().map(ask));
@@ -99,7 +99,7 @@ impl Models {
         for mut peer in self.peers().into_iter().filter(|peer| holders.contains(&peer.node)) {
             let (cluster, name) = (self.parts.cluster.clone(), name.to_owned());
             let request = peer.files.import_lora(ImportLoraRequest { cluster, name });
-            match self.call(IMPORT_TIMEOUT, request).await.and_then(lora_from_wire) {
+            match self.call(&peer.address, IMPORT_TIMEOUT, request).await.and_then(lora_from_wire) {
                 Ok(files) => return Ok(files),
                 Err(status) => {
                     error = unavailable(format!("node {}: {}", peer.node, status.message()));

@@ -35,7 +35,7 @@ impl Models {
             return (0, 0);
         };
         let request = GetTransferRequest { cluster: self.parts.cluster.clone() };
-        let reply = self.call(QUERY_TIMEOUT, peer.files.get_transfer(request)).await;
+        let reply = self.call(&peer.address, QUERY_TIMEOUT, peer.files.get_transfer(request)).await;
         reply.map_or((0, 0), |reply| (reply.bytes, reply.total_bytes))
     }
 }

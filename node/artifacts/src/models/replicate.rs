@@ -1,19 +1,23 @@
 //! Copies new files to a peer, in another region if there is one, so that losing this node or its
 //! site does not lose them.
 
+use super::peers::{Peer, stalled};
 use super::service::blob_to_wire;
 use super::{Models, unavailable};
 use crate::copies::Goal;
 use crate::peers::Candidate;
+use crate::stall::{STALL_MAX, time_at_floor};
 use atelier_ports::model_store::ModelStoreError;
 use atelier_ports::tasks;
-use atelier_proto::peer::v1::ReplicateRequest;
+use atelier_proto::peer::v1::{GetTransferRequest, ReplicateRequest};
+use atelier_proto::pieces::PIECE_BYTES;
 use atelier_state::registry::Blob;
 use atelier_state::roster::NodeId;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tonic::Status;
 
 /// This node's copy and one more.
 const COPIES: usize = 2;
@@ -21,9 +25,6 @@ const COPIES: usize = 2;
 const WAIT: Duration = Duration::from_secs(10);
 /// How long a copy that succeeded is not repeated: each job with a library LoRA asks.
 const REMEMBERED: Duration = Duration::from_secs(60);
-/// For one peer to fetch the files, besides their transfer at [`BYTES_PER_S_MIN`].
-const COPY_TIMEOUT: Duration = Duration::from_secs(30);
-const BYTES_PER_S_MIN: u64 = 500_000;
 
 impl Models {
     /// Fetches files to this node, then has other members fetch them. Members that do not respond
@@ -95,10 +96,6 @@ impl Models {
         goal: &Goal,
         holders: &mut Vec<NodeId>,
     ) -> Option<String> {
-        let files = blobs.iter().copied().map(blob_to_wire).collect();
-        let request = ReplicateRequest { cluster: self.parts.cluster.clone(), files };
-        let bytes: u64 = blobs.iter().map(|blob| blob.bytes).sum();
-        let timeout = COPY_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_S_MIN);
         // Two statements: `peers` borrows the view too, and nested borrows can deadlock.
         let state = self.view.state();
         let mut peers = self.peers();
@@ -113,9 +110,9 @@ impl Models {
             peers.iter().map(|it| Candidate::responsive(it.node)).collect();
         let mut failure = None;
         while let Some(next) = goal.next(holders, &candidates) {
-            let (mut peer, _) = (peers.remove(next), candidates.remove(next));
-            match self.call(timeout, peer.files.replicate(request.clone())).await {
-                Ok(_) => holders.push(peer.node),
+            let (peer, _) = (peers.remove(next), candidates.remove(next));
+            match self.copy_to(&peer, blobs).await {
+                Ok(()) => holders.push(peer.node),
                 Err(status) => {
                     let error = status.message();
                     tracing::warn!(peer = %peer.node, error, "cannot copy model files to a peer");
@@ -124,5 +121,37 @@ impl Models {
             }
         }
         failure
+    }
+
+    /// Has one peer fetch files, and waits while it makes progress.
+    async fn copy_to(&self, peer: &Peer, blobs: &BTreeSet<Blob>) -> Result<(), Status> {
+        let files = blobs.iter().copied().map(blob_to_wire).collect();
+        let request = ReplicateRequest { cluster: self.parts.cluster.clone(), files };
+        let bytes: u64 = blobs.iter().map(|blob| blob.bytes).sum();
+
+        let mut client = peer.files.clone();
+        let copy = self.call(&peer.address, time_at_floor(bytes), client.replicate(request));
+        tokio::select! {
+            biased;
+            copied = copy => copied.map(drop),
+            () = self.until_peer_stalls(peer) => Err(stalled()),
+        }
+    }
+
+    /// Returns when a peer's fetches stand still, as on a disk that hangs. The peer itself notices a
+    /// stalled link much sooner.
+    async fn until_peer_stalls(&self, peer: &Peer) {
+        let mut client = peer.files.clone();
+        let mut before = None;
+        loop {
+            self.parts.clock.sleep(time_at_floor(PIECE_BYTES)).await;
+            let request = GetTransferRequest { cluster: self.parts.cluster.clone() };
+            let progress =
+                self.call(&peer.address, STALL_MAX, client.get_transfer(request)).await.ok();
+            if progress == before {
+                return;
+            }
+            before = progress;
+        }
     }
 }

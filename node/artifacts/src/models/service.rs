@@ -70,7 +70,7 @@ impl Models {
             own => return own.map(Response::into_inner),
         }
         for peer in self.peers() {
-            if let Ok(reply) = self.call(FORWARD_TIMEOUT, ask(peer.files)).await {
+            if let Ok(reply) = self.call(&peer.address, FORWARD_TIMEOUT, ask(peer.files)).await {
                 return Ok(reply);
             }
         }

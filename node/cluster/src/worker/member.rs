@@ -121,10 +121,10 @@ impl Link for MemberLink {
 
     fn store_image(
         &self,
-        _lease: Option<LeaseKey>,
+        lease: Option<LeaseKey>,
         data: Bytes,
     ) -> BoxFuture<'_, Result<Kept, KeepError>> {
-        Box::pin(self.artifacts.keep(data))
+        Box::pin(self.artifacts.keep_result(lease.map(|(job, _)| job), data))
     }
 }
 

@@ -18,4 +18,5 @@ mod relay;
 mod resume;
 mod service;
 mod support;
+mod transfers;
 mod worker;

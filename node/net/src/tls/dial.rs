@@ -1,7 +1,7 @@
 //! Opens TLS connections to other nodes.
 
 use super::Tls;
-use crate::system::{CONNECT_MAX, connect_to_peer, unbounded_endpoint};
+use crate::system::{CONNECT_MAX, connect_to_peer, endpoint_for};
 use crate::tcp::{host_of, within};
 use atelier_ports::{Dial, DialError, Line, Purpose};
 use atelier_proto::line;
@@ -23,9 +23,9 @@ const CHECK_TOKEN: &str = "the node does not accept this token; check that the t
 pub struct TlsDial(pub Arc<Tls>);
 
 impl Dial for TlsDial {
-    fn line(&self, address: &str, _purpose: Purpose) -> Result<Line, DialError> {
+    fn line(&self, address: &str, purpose: Purpose) -> Result<Line, DialError> {
         let tls = self.0.clone();
-        Ok(line::over_connections(&unbounded_endpoint(address)?, move |place| {
+        Ok(line::over_connections(&endpoint_for(address, purpose)?, move |place| {
             let tls = tls.clone();
             async move { tls.connect(&place).await }
         }))
