@@ -62,7 +62,7 @@ const FEATURE_PATHS: &[&str] = &[
     "a job id is reused", "a purged result is read", "an evicted image is read", "a withdrawn access is refused",
     "a node that lags serves a withdrawn key", "another tenant is refused", "a job uses a LoRA",
     "a job uses a LoRA from a folder", "a job has an input image", "an input is in two regions",
-    "operator add ControlNet", "a job uses a ControlNet",
+    "operator add ControlNet", "a job uses a ControlNet", "operator join",
     "a job exceeds its runtime", "a job names its version", "a job comes over HTTP",
     "a chat response is complete", "a chat response is continued", "a chat response ends with an error",
     "a buffered chat response is complete", "an embedding is of the reference model", "a worker is declined",

@@ -98,6 +98,11 @@ pub enum ActKind {
         /// Which.
         task: Task,
     },
+    /// Lets a spare machine join as a learner.
+    Join {
+        /// The spare.
+        comes: u64,
+    },
 }
 
 impl ActKind {
@@ -108,6 +113,7 @@ impl ActKind {
             Replace { leaves, comes } => vec![leaves, comes],
             Transfer { to: machine }
             | Add { comes: machine }
+            | Join { comes: machine }
             | Remove { leaves: machine }
             | Demote { peer: machine }
             | Promote { peer: machine }
@@ -127,6 +133,7 @@ impl ActKind {
             ActKind::Transfer { .. } => "transfer",
             ActKind::Replace { .. } => "replace",
             ActKind::Add { .. } => "add",
+            ActKind::Join { .. } => "join",
             ActKind::Remove { .. } => "remove",
             ActKind::Demote { .. } => "demote",
             ActKind::Promote { .. } => "promote",
@@ -163,6 +170,7 @@ impl ActKind {
             | ActKind::Snapshot => true,
             ActKind::Replace { .. }
             | ActKind::Add { .. }
+            | ActKind::Join { .. }
             | ActKind::Remove { .. }
             | ActKind::Enable { .. }
             | ActKind::Run { .. }
@@ -173,7 +181,9 @@ impl ActKind {
     /// The spare that joins by it.
     pub fn comes(&self) -> Option<u64> {
         match *self {
-            ActKind::Replace { comes, .. } | ActKind::Add { comes } => Some(comes),
+            ActKind::Replace { comes, .. } | ActKind::Add { comes } | ActKind::Join { comes } => {
+                Some(comes)
+            }
             _ => None,
         }
     }

@@ -14,13 +14,31 @@ const LONG_MS: u64 = 300_000;
 const PART_MS: u64 = 60_000;
 /// Machines that stand by: one to replace a peer with, one to add.
 const SPARES: u64 = 2;
+/// Of every 20 seeds, those that get [`Plan::for_copies`].
+const SEEDS_FOR_COPIES: [u64; 3] = [17, 18, 19];
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 impl Plan {
     /// Draws the plan of a seed: five minutes of faults.
     pub fn of(seed: u64) -> Plan {
+        if SEEDS_FOR_COPIES.contains(&(seed % 20)) {
+            return Plan::for_copies(seed);
+        }
+
         let plan = pools::draw(&mut Rng::of(seed, "cluster pool"), Plan::without_pool(seed));
         webhooks::draw(&mut Rng::of(seed, "cluster webhooks"), plan)
+    }
+
+    /// Generates a plan in which copies are hard to make: with a sole voter, slow links, or both.
+    fn for_copies(seed: u64) -> Plan {
+        let rng = &mut Rng::of(seed, "cluster copies");
+        let plan = draw(seed, LONG_MS).without_versions();
+        match rng.below(4) {
+            0 => plan.with_sole_voter(rng),
+            1 => plan.with_sole_voter(rng).with_low_bandwidth(rng),
+            2 => plan.with_sites().with_low_bandwidth(rng),
+            _ => plan.with_low_bandwidth(rng),
+        }
     }
 
     fn without_pool(seed: u64) -> Plan {
@@ -88,6 +106,7 @@ fn draw(seed: u64, heal_ms: u64) -> Plan {
         sites: None,
         fleet: None,
         busy: None,
+        link_bytes_per_s: None,
         heal_ms,
         settle_ms: 120_000,
     };

@@ -1,6 +1,7 @@
 //! An engine in virtual time: its image follows from the parameters and the model version, through
 //! any number of attempts and from any checkpoint.
 
+use super::bandwidth;
 use super::files::{blob_of, is_intact};
 use super::loaded::Loaded;
 use super::sizes::needed_bytes;
@@ -37,6 +38,8 @@ const SWITCHING: Duration = Duration::from_millis(1_500);
 pub(super) const LARGE: &str = "poster";
 /// Ten of these fill the smallest image store.
 const LARGE_BYTES: usize = 110_000;
+/// With this word, it takes many seconds on a link with a low bandwidth.
+pub(super) const HUGE: &str = "mural";
 /// Until the faults end, an engine refuses a job with this word in its prompt.
 pub(super) const REFUSED_JOB: &str = "gibberish";
 /// The first work number of the probes of health checks and rollouts.
@@ -239,8 +242,12 @@ pub(crate) fn picture(class: u64, model: &str, parameters: &[u8]) -> Bytes {
 }
 
 fn decoded(latents: Bytes, parameters: &[u8]) -> Bytes {
-    let is_large = parameters.windows(LARGE.len()).any(|word| word == LARGE.as_bytes());
-    if is_large { latents.repeat(LARGE_BYTES / latents.len()).into() } else { latents }
+    let sizes = [(LARGE, LARGE_BYTES), (HUGE, bandwidth::IMAGE_BYTES as usize)];
+    let has = |word: &str| parameters.windows(word.len()).any(|it| it == word.as_bytes());
+    match sizes.into_iter().find(|(word, _)| has(word)) {
+        Some((_, bytes)) => latents.repeat(bytes / latents.len()).into(),
+        None => latents,
+    }
 }
 
 /// Checks that a job comes with its input images and LoRAs.

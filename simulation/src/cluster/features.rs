@@ -126,7 +126,7 @@ pub struct Order {
     pub http: bool,
     /// Whether its result is kept.
     pub keep: bool,
-    /// Whether its image is large enough to fill a small store.
+    /// Whether its image is large enough to fill a small store, or to occupy a slow link.
     pub large: bool,
     /// Whether the operator purges it.
     pub purge: bool,

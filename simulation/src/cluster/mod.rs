@@ -16,6 +16,7 @@
 
 mod acts;
 mod backups;
+mod bandwidth;
 mod blob_monitor;
 mod bucket;
 mod busy;
@@ -57,6 +58,8 @@ mod served;
 mod site_monitor;
 mod sites;
 mod sizes;
+mod sole_voter;
+mod survival;
 mod swarm;
 mod tasks;
 mod versions;

@@ -5,6 +5,7 @@
 //! cut, frames wait; where it stays cut for longer than [`RESET`] the stream breaks, and where it
 //! refuses, at once. Frames of one stream keep their order, streams do not keep theirs.
 
+use super::bandwidth::Bandwidth;
 use super::chronicle::{Chronicle, Event};
 use super::sites::Site;
 use crate::world::Rng;
@@ -22,6 +23,7 @@ use http_body_util::{BodyExt, StreamBody};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, BufWriter, Write};
+use std::num::NonZeroU64;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -65,6 +67,7 @@ struct Links {
     slow_ms: u64,
     /// How long a piece of a model file takes from node to node.
     transfer: Duration,
+    bandwidth: Bandwidth,
     /// The site of each node's address, and how much longer a frame between two sites takes.
     sites: (BTreeMap<String, Site>, Duration),
     /// Calls in a hundred that are broken off.
@@ -149,6 +152,7 @@ impl Network {
             cuts: BTreeMap::new(),
             slow_ms: 0,
             transfer: Duration::ZERO,
+            bandwidth: Bandwidth::default(),
             sites: Default::default(),
             resets: 0,
             lost: None,
@@ -212,6 +216,11 @@ impl Network {
         self.links().transfer = Duration::from_millis(by_ms);
     }
 
+    /// Sets the bandwidth of each link between two nodes.
+    pub(crate) fn set_bandwidth(&self, bytes_per_s: Option<NonZeroU64>) {
+        self.links().bandwidth.bytes_per_s = bytes_per_s;
+    }
+
     /// Breaks off so many calls in a hundred.
     pub(crate) fn reset(&self, percent: u64) {
         self.links().resets = percent;
@@ -273,6 +282,8 @@ impl Network {
         let host = self.links().hosts.get(to).cloned();
         let Host { routes, group } = host.ok_or_else(refused)?;
         let mut routes = Routes::clone(&routes);
+        let uri = head.uri.clone();
+        let body = self.links().bandwidth.limit((from, to), uri.path(), body);
         let request = http::Request::from_parts(head, body);
         // The answer is read where it is made, so that it ends with its process.
         let answering = group.spawn(async move {
@@ -293,6 +304,7 @@ impl Network {
             return Err(reset());
         }
         self.passable(to, from, RESET).await?;
+        let body = self.links().bandwidth.limit((to, from), uri.path(), body);
         Ok(http::Response::from_parts(head, body))
     }
 

@@ -183,6 +183,7 @@ impl<R: Reach> Tools<R> {
                 let Some(comes) = node(comes) else { return missing() };
                 client.promote_member(comes, HOW).await.map(drop)
             }
+            ActKind::Join { comes } => node(comes).map_or_else(missing, |_| Ok(())),
             // A peer of the first day has its machine's number, and a list may show what is not agreed upon yet.
             ActKind::Remove { leaves } => client.remove_member(leaves, HOW).await,
             ActKind::Demote { peer } => {

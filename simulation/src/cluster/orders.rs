@@ -5,7 +5,7 @@ use super::caller::Caller;
 use super::clients::{job_id, submission};
 use super::context::{Context, persist, retry};
 use super::deeds::DeedKind;
-use super::engine::{LARGE, MADE};
+use super::engine::{HUGE, LARGE, MADE};
 use super::features::{Feature, Key, Order, Task};
 use super::files::{self, CONTROLNET, blob_of, lora_name};
 use super::rest::{Broken, Machine, has_expected_image, id_in_state};
@@ -196,7 +196,8 @@ impl<'a> Customer<'a> {
     /// Returns `None` if it should be repeated, and `Some(None)` if the job is refused.
     async fn submit(&self, run: &str, attempt: u64) -> Option<Option<Accepted>> {
         let Order { number, lora, input, max_runtime_s, keep, large, .. } = self.order;
-        let prompt = format!("{run} {} {number}", if large { LARGE } else { "sketch" });
+        let size = self.context.plan.shape.link_bytes_per_s.map_or(LARGE, |_| HUGE);
+        let prompt = format!("{run} {} {number}", if large { size } else { "sketch" });
         let mut request = submission(FIRST + number).prompt(prompt).tenant(self.tenant.name());
         request = request.idempotency_key(format!("{run}-{number}")).max_runtime_s(max_runtime_s);
         if let Some(lora) = lora {

@@ -13,6 +13,7 @@ use crate::world::{Damage, Trouble};
 use atelier_state::limits::FEATURES;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 
 /// A whole run as data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +79,9 @@ pub struct Shape {
     /// The times of a busy cluster; `None` for the product's own, and a fast bucket.
     #[serde(default)]
     pub busy: Option<Busy>,
+    /// The bandwidth of each link between two nodes, also after healing; `None` for no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link_bytes_per_s: Option<NonZeroU64>,
     /// When all faults are over.
     pub heal_ms: u64,
     /// Time from then on, after which everything must have come to rest.
@@ -228,6 +232,9 @@ impl Plan {
         }
         if self.shape.busy.is_some() {
             return Err("this rig has no bucket; the cluster rig does".to_owned());
+        }
+        if self.shape.link_bytes_per_s.is_some() {
+            return Err("this rig has no bandwidth limit; the cluster rig does".to_owned());
         }
         if self.shape.versioned {
             return Err("this rig has no model versions; the cluster rig does".to_owned());

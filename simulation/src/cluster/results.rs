@@ -107,6 +107,7 @@ pub(super) async fn judge(context: &Context, members: &[u64]) -> Result<(), Brok
     for (result, machine) in
         results.iter().filter(|it| it.is_promised(context)).zip(members.cycle())
     {
+        let machine = reader(context, result, machine);
         let read = retry(|_| read(context, result, machine)).await;
         read.unwrap_or(Err("no response".to_owned()))
             .map_err(|why| unreadable(result, machine, &why))?;
@@ -114,6 +115,15 @@ pub(super) async fn judge(context: &Context, members: &[u64]) -> Result<(), Brok
         super::gallery::check(context, result, machine).await?;
     }
     Ok(())
+}
+
+/// Prefers a node that has the image if links are slow: a client gives up before its node has fetched it.
+fn reader(context: &Context, result: &Finished, machine: u64) -> u64 {
+    if context.plan.shape.link_bytes_per_s.is_none() {
+        return machine;
+    }
+    let holder = context.permanent_hosts().find(|host| host.holds(result.image.digest));
+    holder.map_or(machine, |host| host.id)
 }
 
 fn unreadable(result: &Finished, machine: u64, why: &str) -> Broken {

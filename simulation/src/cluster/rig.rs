@@ -24,8 +24,8 @@ use super::sites::Site;
 use super::versions::{self, Defect};
 use super::{Plant, Run, Since};
 use super::{
-    backups, deeds, greedy, intruder, neighbours, orders, pools, regeneration, results, tasks,
-    webhooks,
+    backups, deeds, greedy, intruder, neighbours, orders, pools, regeneration, results, survival,
+    tasks, webhooks,
 };
 use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
@@ -200,12 +200,20 @@ impl Rig {
             let rests = rests.and_then(|()| pools::rests(&self.context));
             let rests = rests.and_then(|()| greedy::rests(&self.context));
             let rests = rests.and_then(|()| webhooks::rests(&self.context));
-            let Err(why) = rests.and_then(sites_rest) else { return Ok(()) };
+            let rests = rests.and_then(sites_rest).map_err(|why| ("liveness", why));
+            let Err((property, why)) = rests.and_then(|()| self.check_survival()) else {
+                return Ok(());
+            };
             if Instant::now() >= rest_by {
-                return Err(("liveness", self.context.onlooker.explained(why)));
+                return Err((property, self.context.onlooker.explained(why)));
             }
             sleep(LOOK).await;
         }
+    }
+
+    fn check_survival(&self) -> Result<(), Broken> {
+        let members = self.rest().members().map_err(|why| ("liveness", why))?;
+        survival::check(&self.context, &members).map_err(|why| ("survival", why))
     }
 
     fn look(&mut self) -> Result<(), Broken> {
@@ -242,9 +250,10 @@ impl Rig {
     }
 }
 
-/// Spreads the machines over their sites, fills their folders, and slows the bucket.
+/// Spreads the machines over their sites, fills their folders, and slows the links and the bucket.
 fn prepare(context: &Context) {
     let Context { plan, hosts, network, .. } = context;
+    network.set_bandwidth(plan.shape.link_bytes_per_s);
     if plan.shape.sites.is_some() {
         let latency_ms = Rng::of(plan.shape.seed, "distance").between(1..=15);
         let sites = hosts.iter().map(|host| (address(host.id), Site::of(host.id)));

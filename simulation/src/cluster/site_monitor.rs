@@ -2,6 +2,7 @@
 //!
 //! Sites and their reachability come from the plan, never from the product's labels or liveness.
 
+use super::bandwidth::IMAGE_BYTES;
 use super::context::Context;
 use super::diary::number_in_state;
 use super::features::Task;
@@ -64,7 +65,10 @@ impl SiteMonitor {
                 return Err(("regions", format!("the witness stores the image of job {job}")));
             }
             self.count("an image is in one site", (holders.len() == 1).into());
-            if is_between_sites {
+            // A job does not wait for ever for a slow copy, which must then follow.
+            let may_follow =
+                context.plan.shape.link_bytes_per_s.is_some() && image.bytes >= IMAGE_BYTES;
+            if is_between_sites && !may_follow {
                 check_copies(number_in_state(*id), &holders).map_err(|it| ("regions", it))?;
                 self.count("an image is in two sites", 1);
             }

@@ -193,6 +193,7 @@ fn allows_act(kind: ActKind) -> bool {
     match kind {
         ActKind::Replace { leaves, comes } => (leaves, comes) == (STANDBY, REPLACEMENT),
         ActKind::Add { .. }
+        | ActKind::Join { .. }
         | ActKind::Remove { .. }
         | ActKind::Demote { .. }
         | ActKind::Promote { .. } => false,

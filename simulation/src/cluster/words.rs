@@ -36,6 +36,7 @@ impl fmt::Display for ActKind {
             ActKind::Transfer { to } => write!(f, "{name} the lead to {to}"),
             ActKind::Replace { leaves, comes } => write!(f, "{name} {leaves} by {comes}"),
             ActKind::Add { comes: peer }
+            | ActKind::Join { comes: peer }
             | ActKind::Remove { leaves: peer }
             | ActKind::Demote { peer }
             | ActKind::Promote { peer }
