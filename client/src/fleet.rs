@@ -111,6 +111,10 @@ pub enum WaitingReason {
     Paused,
     /// A reason of a newer server.
     Unknown,
+    /// There is no space for its result, or one of its files cannot be read.
+    Storage,
+    /// The workers that can run it fail their jobs.
+    UnhealthyWorker,
 }
 
 impl WaitingReason {
@@ -119,6 +123,8 @@ impl WaitingReason {
             "" => None,
             "no_worker" => Some(Self::NoWorker),
             "paused" => Some(Self::Paused),
+            "storage" => Some(Self::Storage),
+            "unhealthy_worker" => Some(Self::UnhealthyWorker),
             _ => Some(Self::Unknown),
         }
     }
@@ -128,6 +134,8 @@ impl WaitingReason {
         match self {
             Self::NoWorker => "no_worker",
             Self::Paused => "paused",
+            Self::Storage => "storage",
+            Self::UnhealthyWorker => "unhealthy_worker",
             Self::Unknown => "unknown",
         }
     }
@@ -138,6 +146,8 @@ impl fmt::Display for WaitingReason {
         out.pad(match self {
             Self::NoWorker => "no worker is ready",
             Self::Paused => "the queue is paused",
+            Self::Storage => "the storage is full or unavailable",
+            Self::UnhealthyWorker => "no healthy worker is ready",
             Self::Unknown => "unknown reason",
         })
     }

@@ -230,6 +230,12 @@ fn tell_changes(backup: &Backup) {
     if backup.state.registry().rollout_in_progress().is_some() {
         println!("a rollout was in progress; it is rolled back, and the stable version serves");
     }
+    if backup.state.terminal_count() > 0 {
+        println!(
+            "retention.age_s deletes no job for a day after the restore; raise it, or fetch the \
+             images that you need"
+        );
+    }
     if backup.state.paused() {
         println!("the queue is paused; `atelier queue resume` resumes it");
     }

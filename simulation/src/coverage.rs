@@ -53,6 +53,7 @@ pub const CLUSTER: [&str; 80] = [
 /// What the cluster rig must reach where features meet.
 #[rustfmt::skip]
 const FEATURE_PATHS: &[&str] = &[
+    "fault full image store",
     "operator create key", "operator revoke key", "operator close", "operator add LoRA", "operator remove LoRA",
     "operator remove model", "operator back up", "operator switch region", "operator drill",
     "operator rehearse a restore", "operator start a namesake", "operator wipe every disk",

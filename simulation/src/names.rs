@@ -3,7 +3,7 @@
 use crate::history::{Answered, Asked};
 use crate::world::Rng;
 use atelier_state::fleet::FleetChange;
-use atelier_state::{ArtifactRef, Command, JobId, Refusal, Reply, SettingChange};
+use atelier_state::{ArtifactRef, Command, Fail, JobId, Refusal, Reply, SettingChange};
 use std::collections::BTreeMap;
 
 /// 2026-01-01 in milliseconds since the Unix epoch; a job's number is added.
@@ -81,7 +81,7 @@ impl Names {
             | Command::TooLarge(it, _) => {
                 Asked::Fail { job: self.number(it.job), token: it.token.0, permanent: it.permanent }
             }
-            Command::Decline(job, token) => {
+            Command::Decline(job, token) | Command::Defer(Fail { job, token, .. }, _) => {
                 Asked::Revoke { job: self.number(*job), token: token.0 }
             }
             Command::Revoke(it) => Asked::Revoke { job: self.number(it.job), token: it.token.0 },

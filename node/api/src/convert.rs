@@ -342,20 +342,15 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
 
 /// As [`job`], with its model's defaults, or the reason why a queued job cannot start.
 pub(crate) fn job_in(state: &State, found: &Job, position: u64) -> wire::Job {
-    let mut workers = state.ready_workers(found.submit.queue.as_deref());
-    // `avoids` may walk all workers, for a part of its result that is the same for each.
-    let mut lacks_worker = || {
-        workers.next().is_none_or(|(first, _)| state.avoids(found, first))
-            && workers.all(|(id, _)| state.is_declined(found.id(), id))
-    };
-    let reason = match found.phase {
-        Phase::Queued if state.paused() => "paused",
-        Phase::Queued if lacks_worker() => "no_worker",
-        _ => "",
-    };
-    let (waiting_reason, engine_ms) = (reason.to_owned(), state.engine_ms(found.id()));
-    let job = with_webhook(state, found, with_defaults(state, job(found, position)));
-    wire::Job { waiting_reason, engine_ms, ..job }
+    let mut job = with_webhook(state, found, with_defaults(state, job(found, position)));
+    job.engine_ms = state.engine_ms(found.id());
+
+    let Some(reason) = state.waiting_reason(found) else { return job };
+    job.waiting_reason = reason.code().to_owned();
+    if let Some(setback) = state.setbacks(found.id()).filter(|it| it.cause.is_some()) {
+        job.error.clone_from(&setback.error);
+    }
+    job
 }
 
 /// Fills in the size and steps that a job left to the model that runs or ran it.

@@ -94,6 +94,8 @@ pub struct Models {
     bucket: OnceLock<Arc<dyn BlobStore>>,
     /// Only an ephemeral worker has one.
     origin: OnceLock<Arc<dyn Origin>>,
+    /// The store whose files may be deleted when this one needs space.
+    cache: OnceLock<Arc<store::Store>>,
 }
 
 impl Models {
@@ -114,6 +116,7 @@ impl Models {
             replicated: Mutex::default(),
             bucket: OnceLock::new(),
             origin: OnceLock::new(),
+            cache: OnceLock::new(),
             view: parts.view.clone().into(),
             parts,
         })

@@ -6,6 +6,7 @@ use super::Artifacts;
 use atelier_ports::blob_store::ShelfError;
 use atelier_state::job::Digest;
 use atelier_state::mutants::FeatureBug;
+use atelier_state::space::{SCARCE_BYTES, Space};
 use atelier_state::{NodeId, State};
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
@@ -13,6 +14,8 @@ use std::time::Duration;
 
 /// Left free for the log, besides the space for snapshots; a quarter of the disk if that is less.
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
+/// Less than this holds no image of a real model.
+const IMAGE_BYTES: u64 = 4 << 20;
 /// Between two looks at the free space.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
@@ -26,6 +29,17 @@ impl Artifacts {
     /// Whether the disk has no space for images beyond the log's reserve. Reads no disk.
     pub fn is_at_reserve(&self) -> bool {
         self.is_at_reserve.load(Ordering::Relaxed) && !self.stores_none()
+    }
+
+    /// Measures the space for further results. A witness reports none.
+    pub async fn space(&self) -> Space {
+        if self.stores_none() {
+            return Space::default();
+        }
+
+        let free_bytes = self.spare_bytes().await.map(|spare| spare.saturating_sub(IMAGE_BYTES));
+        let full_store = self.usage().filter(|store| store.is_full);
+        Space::new(free_bytes.filter(|it| *it <= SCARCE_BYTES), full_store.map(|it| it.bytes_max))
     }
 
     pub(crate) fn stores_none(&self) -> bool {
@@ -52,8 +66,7 @@ impl Artifacts {
     /// Keeps [`Artifacts::is_at_reserve`] up to date. Never returns.
     pub(crate) async fn watch_space(&self) {
         while let Some(spare) = self.spare_bytes().await {
-            // Less than this holds no image of a real model.
-            self.is_at_reserve.store(spare < 4 << 20, Ordering::Relaxed);
+            self.is_at_reserve.store(spare < IMAGE_BYTES, Ordering::Relaxed);
             self.parts.clock.sleep(CHECK_EVERY).await;
         }
         self.is_at_reserve.store(false, Ordering::Relaxed);

@@ -401,6 +401,6 @@ async fn a_restore_with_new_keys_drops_the_worker_keys_and_their_workers() {
     let is_done = |view: &View| view.state.features() > 1 && view.state.nodes().count() == 1;
     let state = view.wait_for(is_done).await.expect("the worker is removed").state.clone();
     assert!(state.fleet().keys.is_empty() && state.fleet().admissions.is_empty());
-    assert_eq!(state.trail().count(), backup.state.trail().count(), "workers leave unrecorded");
+    assert!(state.trail().all(|it| !it.act.starts_with("remove")), "workers leave unrecorded");
     node.shutdown().await;
 }

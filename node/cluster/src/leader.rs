@@ -18,6 +18,7 @@
 //! A full round looks at every worker and lease. With many ephemeral workers it runs only once a
 //! tick, and the rounds between only serve the queue.
 
+mod awaited;
 mod backoff;
 mod deadlines;
 mod deciders;

@@ -33,7 +33,9 @@ mod overlap;
 mod parts;
 mod reconcile;
 mod registration;
+mod space;
 mod uploads;
+mod verdict;
 
 pub use health::AcceptTimes;
 pub use link::{LeaseKey, LeaseLink, Link, Progress, Signs};

@@ -3,6 +3,7 @@
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
 use atelier_state::cluster::{Cluster, ClusterChange, StorageReport};
+use atelier_state::space::Space;
 use atelier_state::{LogIndex, NodeId};
 
 pub(crate) fn change_to_proto(change: &ClusterChange) -> Kind {
@@ -13,6 +14,8 @@ pub(crate) fn change_to_proto(change: &ClusterChange) -> Kind {
         ClusterChange::ReportStorage(node, report) => {
             Kind::ReportStorage(storage_to_proto(*node, report.as_ref()))
         }
+        ClusterChange::ReportSpace(node, space) => Kind::ReportSpace(space_to_proto((node, space))),
+        ClusterChange::Restore(at_ms) => Kind::Restore(*at_ms),
         other => crate::without_encoding(other),
     }
 }
@@ -30,11 +33,25 @@ pub(crate) fn storage_from_proto(storage: pb::NodeStorage) -> (NodeId, Option<St
     (NodeId(node), (!location.is_empty()).then(|| StorageReport::new(location, encryption)))
 }
 
+fn space_to_proto((node, space): (&NodeId, &Space)) -> pb::NodeSpace {
+    let Space { free_bytes, full_store_bytes, .. } = *space;
+    pb::NodeSpace { node: node.0, free_bytes, full_store_bytes }
+}
+
+pub(crate) fn space_from_proto(space: pb::NodeSpace) -> (NodeId, Space) {
+    (NodeId(space.node), Space::new(space.free_bytes, space.full_store_bytes))
+}
+
 /// Encodes the cluster's id and storage for a snapshot.
 pub fn cluster_to_proto(cluster: &Cluster) -> pb::ClusterSnapshot {
     let storage = cluster.storage.iter().map(|(node, it)| storage_to_proto(*node, Some(it)));
-    let (id, upgraded_at) = (cluster.id, cluster.upgraded_at.0);
-    pb::ClusterSnapshot { id, upgraded_at, storage: storage.collect() }
+    pb::ClusterSnapshot {
+        id: cluster.id,
+        upgraded_at: cluster.upgraded_at.0,
+        storage: storage.collect(),
+        space: cluster.space.iter().map(space_to_proto).collect(),
+        restored_ms: cluster.restored_ms,
+    }
 }
 
 /// Decodes what [`cluster_to_proto`] returns.
@@ -44,5 +61,7 @@ pub fn cluster_from_proto(snapshot: pb::ClusterSnapshot) -> Cluster {
     cluster.id = snapshot.id;
     cluster.upgraded_at = LogIndex(snapshot.upgraded_at);
     cluster.storage = reports.filter_map(|(node, report)| Some((node, report?))).collect();
+    cluster.space = snapshot.space.into_iter().map(space_from_proto).collect();
+    cluster.restored_ms = snapshot.restored_ms;
     cluster
 }

@@ -126,10 +126,8 @@ fn level_14_to_proto(command: &Command) -> Kind {
             Kind::OfferSlot(pb::OfferSlot { job: job_bytes(*job), token: token.0 })
         }
         Command::FailExternal(fail) => Kind::FailExternal(fail_to_proto(fail)),
-        Command::EndAttempt(fail, cause) => {
-            let (fail, cause) = (Some(fail_to_proto(fail)), *cause as u32);
-            Kind::EndAttempt(pb::EndAttempt { fail, cause })
-        }
+        Command::EndAttempt(fail, cause) => Kind::EndAttempt(failure_to_proto(fail, *cause)),
+        Command::Defer(fail, cause) => Kind::Defer(failure_to_proto(fail, *cause)),
         &Command::TooLarge(ref fail, missing_bytes) => {
             Kind::TooLarge(pb::TooLarge { fail: Some(fail_to_proto(fail)), missing_bytes })
         }
@@ -286,11 +284,13 @@ fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
             Command::OfferSlot(job("offer.job", &it.job)?, FencingToken(it.token))
         }
         Kind::FailExternal(fail) => Command::FailExternal(fail_from_proto(fail)?),
-        Kind::EndAttempt(it) => {
-            let cause =
-                Cause::from_number(it.cause).ok_or_else(|| DecodeError::missing("cause"))?;
-            Command::EndAttempt(fail_from_proto(it.fail.unwrap_or_default())?, cause)
+        Kind::EndAttempt(it) => failure_from_proto(it, Command::EndAttempt)?,
+        Kind::Defer(it) => failure_from_proto(it, Command::Defer)?,
+        Kind::ReportSpace(space) => {
+            let (node, space) = cluster::space_from_proto(space);
+            Command::ChangeCluster(ClusterChange::ReportSpace(node, space))
         }
+        Kind::Restore(at_ms) => Command::ChangeCluster(ClusterChange::Restore(at_ms)),
         Kind::TooLarge(it) => {
             Command::TooLarge(fail_from_proto(it.fail.unwrap_or_default())?, it.missing_bytes)
         }
@@ -341,6 +341,18 @@ fn accepted_to_proto((job, accepted): (JobId, LogIndex)) -> pb::AcceptedJob {
 
 fn accepted_from_proto(accepted: &pb::AcceptedJob) -> Result<(JobId, LogIndex), DecodeError> {
     Ok((job("accepted_job.job", &accepted.job)?, LogIndex(accepted.accepted_index)))
+}
+
+fn failure_to_proto(fail: &Fail, cause: Cause) -> pb::EndAttempt {
+    pb::EndAttempt { fail: Some(fail_to_proto(fail)), cause: cause as u32 }
+}
+
+fn failure_from_proto(
+    failure: pb::EndAttempt,
+    command: fn(Fail, Cause) -> Command,
+) -> Result<Command, DecodeError> {
+    let cause = Cause::from_number(failure.cause).ok_or_else(|| DecodeError::missing("cause"))?;
+    Ok(command(fail_from_proto(failure.fail.unwrap_or_default())?, cause))
 }
 
 fn fail_to_proto(fail: &Fail) -> pb::Fail {

@@ -19,6 +19,7 @@ pub mod records;
 pub mod regions;
 pub mod registry;
 mod reply;
+pub mod setbacks;
 pub mod webhooks;
 
 pub use command::{command_from_proto, command_to_proto};

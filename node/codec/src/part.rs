@@ -72,6 +72,7 @@ fn lease_to_proto(lease: &LeasedJob) -> pb::LeasedJob {
         tracestate: lease.tracestate.clone(),
         model: lease.model.as_deref().map(str::to_owned),
         on_candidate: lease.is_on_candidate,
+        last_attempt: lease.is_last_attempt,
     }
 }
 
@@ -82,6 +83,7 @@ fn lease_from_proto(wire: pb::LeasedJob) -> Result<LeasedJob, DecodeError> {
     (lease.number, lease.failures) = (wire.number, wire.failures);
     (lease.traceparent, lease.tracestate) = (wire.traceparent, wire.tracestate);
     (lease.model, lease.is_on_candidate) = (wire.model.map(Arc::from), wire.on_candidate);
+    lease.is_last_attempt = wire.last_attempt;
     Ok(lease)
 }
 

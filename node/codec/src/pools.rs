@@ -31,6 +31,11 @@ pub(crate) fn change_to_proto(change: &PoolChange) -> Kind {
             node: node.0,
             catalog: Some(artifact_to_proto(catalog)),
         }),
+        PoolChange::ReportContents(node, contents) => Kind::ReportContents(pb::ReportContents {
+            node: node.0,
+            digest: Bytes::copy_from_slice(&contents.0),
+        }),
+        PoolChange::StopAwaiting(node) => Kind::StopAwaiting(node.0),
         other => crate::without_encoding(other),
     }
 }
@@ -50,6 +55,10 @@ pub(crate) fn change_from_proto(kind: Kind) -> Result<PoolChange, DecodeError> {
             let catalog = catalog.ok_or_else(|| DecodeError::missing("catalog"))?;
             PoolChange::ReportCatalog(NodeId(it.node), catalog)
         }
+        Kind::ReportContents(it) => {
+            PoolChange::ReportContents(NodeId(it.node), Digest(array("contents", &it.digest)?))
+        }
+        Kind::StopAwaiting(node) => PoolChange::StopAwaiting(NodeId(node)),
         _ => return Err(DecodeError::missing("command").newer()),
     })
 }
@@ -60,11 +69,13 @@ fn protocol(number: u32) -> Result<Protocol, DecodeError> {
 
 /// Encodes a pool for a snapshot.
 pub fn pool_to_proto((name, pool): (&Arc<str>, &Pool)) -> pb::PoolRecord {
-    let catalogs = pool.catalogs.iter().map(|(id, it)| (id.0, Bytes::copy_from_slice(&it.0)));
+    let encode = |(node, digest): (&NodeId, &Digest)| (node.0, Bytes::copy_from_slice(&digest.0));
     pb::PoolRecord {
         name: name.to_string(),
         protocol: pool.protocol as u32,
-        catalogs: catalogs.collect(),
+        catalogs: pool.catalogs.iter().map(encode).collect(),
+        contents: pool.contents.iter().map(encode).collect(),
+        awaited: pool.awaited.iter().map(encode).collect(),
         engine_us_mean: pool.engine_us_mean,
     }
 }
@@ -76,8 +87,15 @@ pub fn pool_to_proto((name, pool): (&Arc<str>, &Pool)) -> pb::PoolRecord {
 pub fn pool_from_proto(record: pb::PoolRecord) -> Result<(Arc<str>, Pool), DecodeError> {
     let mut pool = Pool::new(protocol(record.protocol)?);
     pool.engine_us_mean = record.engine_us_mean;
-    for (node, digest) in &record.catalogs {
-        pool.catalogs.insert(NodeId(*node), Digest(array("pool.catalogs", digest)?));
+    let maps = [
+        (&mut pool.catalogs, &record.catalogs),
+        (&mut pool.contents, &record.contents),
+        (&mut pool.awaited, &record.awaited),
+    ];
+    for (decoded, encoded) in maps {
+        for (node, digest) in encoded {
+            decoded.insert(NodeId(*node), Digest(array("pool.catalogs", digest)?));
+        }
     }
     Ok((record.name.into(), pool))
 }

@@ -200,8 +200,17 @@ groups:
         expr: max by (job) (max_over_time(atelier_attached_workers{engine="unfit"}[15m])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: 'An engine of an ephemeral worker could not start within the last 15 minutes'
-          action: '`atelier doctor` names the host and the error while the worker runs; afterwards its log has them. Check the GPU, driver and flags of the rented machines.'
+          summary: 'An ephemeral worker was unfit for jobs within the last 15 minutes'
+          action: '`atelier doctor` names the host and the error while the worker runs; afterwards its log has them. Check the GPU, driver, disk and flags of the rented machines.'
+
+      - alert: AtelierWorkersFail
+        # A breaker closes for a moment whenever its probe passes, so this looks back.
+        expr: max by (job) (max_over_time(atelier_ephemeral_breakers_open[2m])) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $value }} ephemeral workers fail their jobs, which wait for a healthy worker'
+          action: '`atelier doctor` names them, and `atelier job show` has the error of a waiting job. Check their disk, GPU and server.'
 
       - alert: AtelierCpuFallback
         expr: sum by (job) (atelier_engine_cpu_fallback + atelier_attached_cpu_fallbacks) > 0
@@ -356,7 +365,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: 'The circuit breaker of {{ $labels.instance }} is open, so it gets no jobs'
+          summary: 'The circuit breaker of {{ $labels.instance }} is open, so other workers get its jobs or they wait'
           action: 'Its log shows why its attempts fail. It returns when its probe images succeed.'
 
       - alert: AtelierWorkerSlow

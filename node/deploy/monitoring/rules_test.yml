@@ -487,6 +487,8 @@ tests:
       - {series: 'atelier_attached_gpu_temperature_max_celsius{job="atelier", instance="a"}', values: '95x32 60x10'}
       - {series: 'atelier_attached_gpu_temperature_max_celsius{job="atelier", instance="b"}', values: '60x32 95x10'}
       - {series: 'atelier_unusable_workers{job="atelier", instance="a"}', values: '1x40'}
+      - {series: 'atelier_ephemeral_breakers_open{job="atelier", instance="a"}', values: '0x25 1 1 0 1x11'}
+      - {series: 'atelier_ephemeral_breakers_open{job="well", instance="a"}', values: '0x31 1 0x7'}
       - {series: 'atelier_engine_restarts_total{job="atelier", instance="a"}', values: '0+1x40'}
       - {series: 'atelier_attached_worker_models{job="atelier", instance="a", version="x"}', values: '7x40'}
       - {series: 'atelier_attached_worker_models{job="atelier", instance="b", version="other"}', values: '1x40'}
@@ -500,6 +502,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="AtelierWorkerCardHot", job="atelier"}', value: 1}
           - {labels: '{alertname="AtelierWorkersUnusable", job="atelier"}', value: 1}
+          - {labels: '{alertname="AtelierWorkersFail", job="atelier"}', value: 1}
           - {labels: '{alertname="AtelierEngineRestarts", job="atelier"}', value: 1}
           - {labels: '{alertname="AtelierModelsDiffer", job="atelier"}', value: 1}
 

@@ -102,6 +102,15 @@ pub trait Engine: Send + Sync + 'static {
         self.run(work, events, stop)
     }
 
+    /// Tests an engine that has no image model of its own, after work has failed on it. The failure
+    /// counts against the job only if this succeeds. By default, being ready is enough.
+    ///
+    /// # Errors
+    /// The test has failed.
+    fn probe(&self) -> BoxFuture<'_, Result<(), EngineError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Names a job that it may be given soon, so that it can prepare in the background.
     ///
     /// It returns at once, never delays running work, and may ignore the job.

@@ -28,6 +28,10 @@ pub struct MeteredEngine {
 }
 
 impl Engine for MeteredEngine {
+    fn probe(&self) -> BoxFuture<'_, Result<(), EngineError>> {
+        self.inner.probe()
+    }
+
     fn pool(&self) -> Option<atelier_engine::pool::PoolRole> {
         self.inner.pool()
     }

@@ -65,6 +65,7 @@ impl AtOnce {
                 | Command::FailExternal(Fail { job, .. })
                 | Command::EndAttempt(Fail { job, .. }, _)
                 | Command::TooLarge(Fail { job, .. }, _)
+                | Command::Defer(Fail { job, .. }, _)
                 | Command::Decline(job, _)
                 | Command::Revoke(Revoke { job, .. }) => {
                     effect.note_requeued(state, *job);

@@ -84,7 +84,10 @@ impl Alone<'_> {
         };
         let removals = others.map(|node| {
             // With an author, a large fleet would push everything else out of the audit log.
-            let is_noted = !self.state.is_ephemeral(node);
+            // Without one, a pool's jobs wait for the worker.
+            let is_in_pool =
+                self.state.node(node).is_some_and(|it| self.state.pool_of(it).is_some());
+            let is_noted = !self.state.is_ephemeral(node) && !is_in_pool;
             let author = if is_noted { author.clone() } else { Author::default() };
             Command::RemoveNode(RemoveNode { node, author })
         });

@@ -12,13 +12,17 @@ use super::force_new_cluster::Alone;
 use super::recover::RecoverError;
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use atelier_ports::{Batch, Store, Tree};
+use atelier_state::cluster::ClusterChange;
 use atelier_state::registry::{RegistryChange, Rollback, RollbackCause, RolloutStep};
-use atelier_state::{Author, ChangeRegistry, Command, NodeId, SetNode, State};
+use atelier_state::{
+    Author, ChangeRegistry, Command, NodeId, RaiseFeatures, SetNode, State, features,
+};
 use atelier_storage::log::{Hard, put_hard};
 use atelier_storage::snapshots::Snapshots;
 use atelier_storage::{Identity, LoadError, identity};
 use bytes::Bytes;
 use openraft::impls::leader_id_adv::LeaderId;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// Encodes a state as a snapshot, and hands it out in parts. Blocks for as long as that takes.
 ///
@@ -61,12 +65,33 @@ pub fn put_log(
     author: Author,
 ) -> Result<(), RecoverError> {
     let last = last_of(state);
-    let first = ready_to_serve(state, identity.node, &author);
+    let mut first = note_restore(state, identity, &author);
+    first.extend(ready_to_serve(state, identity.node, &author));
     let alone = Alone { identity, address, lost: &[], state, last: last.index(), term: 0, author };
     let mut batch = alone.batch_after(first)?;
     put_hard(&mut batch, Hard::Purged, &codec::encode_log_id(&last));
     store.write(Tree::Log, batch)?;
     Ok(())
+}
+
+/// Records the time of the restore, which suspends the age limit of jobs. That needs feature level
+/// 26, to which the only member would rise at its start anyway.
+fn note_restore(state: &State, identity: &Identity, author: &Author) -> Vec<Command> {
+    let mut commands = Vec::new();
+    if state.features() < features::RESILIENCE {
+        commands.push(Command::RaiseFeatures(RaiseFeatures { level: features::RESILIENCE }));
+    }
+
+    // No node may see that level without an id. The name ends with the lineage, which is random.
+    if state.cluster().id == 0 {
+        let id =
+            BuildHasherDefault::<DefaultHasher>::new().hash_one((&identity.cluster, author.at_ms));
+        let identify = ClusterChange::Identify { id: id.max(1), is_upgraded: true };
+        commands.push(Command::ChangeCluster(identify));
+    }
+
+    commands.push(Command::ChangeCluster(ClusterChange::Restore(author.at_ms)));
+    commands
 }
 
 /// Ends a rollout, whose candidate is not restored, and a drain: the node is the only worker.

@@ -45,7 +45,7 @@ use crate::blame::Cause;
 use crate::command::{Assign, Cancel, Command, Complete, Expire, Forget, Release, Revoke};
 use crate::features;
 use crate::job::{Job, JobId, Phase};
-use crate::lease::{FencingToken, Lease};
+use crate::lease::{FencingToken, Lease, RevokeReason};
 use crate::limits;
 use crate::mutants::{self, Mutant};
 use crate::registry::RegistryRefusal;
@@ -90,6 +90,7 @@ impl State {
                 self.fail(index, command.failure().expect("it is a failure"), 0)
             }
             Command::TooLarge(fail, missing) => self.fail(index, (fail, Cause::Capacity), *missing),
+            Command::Defer(fail, cause) => self.defer(fail, *cause),
             Command::Revoke(revoke) => self.revoke(revoke),
             Command::Decline(job, token) => self.decline(*job, *token),
             Command::OfferSlot(job, token) => self.offer_slot(*job, *token),
@@ -189,7 +190,7 @@ impl State {
             own.assigned += 1;
             own.fair.serve(priority, tag);
         }
-        if self.has_ages() {
+        if self.is_resilient() {
             let own = self.queue_mut(queue.as_ref());
             own.ages.serve(priority, own.queue.counts());
         }
@@ -280,7 +281,10 @@ impl State {
             // Whoever queued the job again, the lease is gone, as was asked.
             return repeat_or_over(job, job.phase == Phase::Queued);
         }
-        self.change(revoke.job, |job| job.phase = Phase::Queued);
+        match revoke.reason {
+            RevokeReason::Drained => self.change(revoke.job, |job| job.phase = Phase::Queued),
+            RevokeReason::Silent | RevokeReason::Restarted => self.lose_lease(revoke.job),
+        }
         Ok(Reply::Done)
     }
 

@@ -11,6 +11,7 @@ mod lists;
 mod queues;
 mod records;
 mod registry;
+mod resilience;
 mod stars;
 mod step;
 #[cfg(test)]
@@ -101,6 +102,7 @@ pub(crate) fn check_records(state: &State) -> Result<(), Violation> {
     stars::check(state)?;
     webhooks::check(state)?;
     registry::check(state)?;
+    resilience::check(state)?;
     check_sequences(state)?;
     check_index_sizes(state)?;
     queues::check(state)

@@ -13,14 +13,14 @@ use crate::state::State;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cause {
-    /// The request exceeded its own time limit, or lost its client.
+    /// The request exceeded its own time limit, lost its client, or has an input that no node has.
     Request = 1,
-    /// The request, unless it then succeeds elsewhere: an engine refused it, an engine failed with
-    /// its LoRAs or ControlNets, or an upstream returned an error.
+    /// The request, unless it then succeeds elsewhere: an engine refused it, or failed with it and
+    /// then passed a probe.
     PresumedRequest = 2,
     /// The worker is too small for the job, or cannot take the request now.
     Capacity = 3,
-    /// The engine crashed, hung or produced invalid output.
+    /// The engine crashed, hung or produced invalid output, and was not shown to be healthy.
     Worker = 4,
     /// The same, on a rollout's candidate.
     Model = 5,
@@ -49,6 +49,9 @@ pub enum Retry {
     Counted,
     /// It goes to another worker at once, and uses up no attempt.
     Decline,
+    /// It waits for a backoff, and uses up no attempt. A request to a served model cannot wait, and
+    /// is treated as with [`Retry::Counted`]; so is every job below feature level 26.
+    Deferred,
 }
 
 /// Whether a failure is counted against a worker or a model version.
@@ -82,15 +85,15 @@ impl Cause {
     /// Returns this cause's row of the table.
     pub fn consequences(self) -> Consequences {
         use Penalty::{Always, IfJobSucceeds, Never};
-        use Retry::{Counted, Decline};
+        use Retry::{Counted, Decline, Deferred};
         #[rustfmt::skip]
         let (retry, breaker, strike) = match self {
-            Cause::Request         => (Counted, Never,         Never),
-            Cause::PresumedRequest => (Counted, IfJobSucceeds, IfJobSucceeds),
-            Cause::Capacity        => (Decline, Never,         Never),
-            Cause::Worker          => (Counted, Always,        Never),
-            Cause::Model           => (Counted, Never,         Always),
-            Cause::Storage         => (Counted, Never,         Never),
+            Cause::Request         => (Counted,  Never,         Never),
+            Cause::PresumedRequest => (Counted,  IfJobSucceeds, IfJobSucceeds),
+            Cause::Capacity        => (Decline,  Never,         Never),
+            Cause::Worker          => (Deferred, Always,        Never),
+            Cause::Model           => (Counted,  Never,         Always),
+            Cause::Storage         => (Deferred, Never,         Never),
         };
         Consequences { retry, breaker, strike }
     }
@@ -131,7 +134,7 @@ impl State {
 }
 
 impl Command {
-    /// Creates the command that ends an attempt, in the form that every node understands.
+    /// Creates the command that uses up an attempt, in the form that every node understands.
     pub fn end_attempt(fail: Fail, cause: Cause, state: &State) -> Command {
         let is_planted = cause == Cause::Request && FeatureBug::ClientLimitCharged.is_on();
         let cause = if is_planted { Cause::Worker } else { cause };
@@ -153,7 +156,7 @@ impl Command {
     /// Returns the failed attempt that this command records, with its cause.
     pub fn failure(&self) -> Option<(&Fail, Cause)> {
         match self.action() {
-            Command::EndAttempt(fail, cause) => Some((fail, *cause)),
+            Command::EndAttempt(fail, cause) | Command::Defer(fail, cause) => Some((fail, *cause)),
             Command::TooLarge(fail, _) => Some((fail, Cause::Capacity)),
             // The commands of the levels below 18.
             Command::Fail(fail) => Some((fail, Cause::Worker)),

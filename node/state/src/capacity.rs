@@ -14,8 +14,8 @@ use std::sync::Arc;
 /// its own, because what a job needs differs a little between machines.
 const MARGIN_PARTS: u64 = 4;
 
-/// Stands for the largest worker that a restore or a recovery has dropped, until one of its size has
-/// joined or the leader stops waiting. No node has this id.
+/// Stands for the largest worker that has left, until one of its size has joined or the leader stops
+/// waiting. No node has this id.
 pub const AWAITED_WORKER: NodeId = NodeId(0);
 
 /// The memory of a worker's largest engine, as it was last reported.
@@ -37,6 +37,11 @@ impl WorkerMemory {
     pub fn new(class: &str, model: &str, spare_bytes: u64, bits_per_thousand_weights: u64) -> Self {
         let (class, model) = (class.to_owned(), model.to_owned());
         WorkerMemory { class, model, spare_bytes, bits_per_thousand_weights }
+    }
+
+    /// Whether a worker with `spare_bytes` is as large. Free memory differs a little between starts.
+    fn is_replaced_by(&self, spare_bytes: u64) -> bool {
+        self.spare_bytes - self.spare_bytes / 10 <= spare_bytes
     }
 
     /// Whether a job needs as much here as there, and there are at most `spare_bytes` here.
@@ -63,8 +68,12 @@ impl State {
     ///
     /// If the last larger worker has left, the job gets another trial, which fails it with the figures.
     pub fn avoids(&self, job: &Job, node: NodeId) -> bool {
-        let declined = self.declined.get(&job.id());
-        declined.is_some_and(|nodes| nodes.contains(&node) && self.may_run_elsewhere(job, nodes))
+        self.is_declined(job.id(), node) && self.avoided_by(job).is_some()
+    }
+
+    /// Returns the nodes for which [`State::avoids`] holds.
+    pub(crate) fn avoided_by(&self, job: &Job) -> Option<&BTreeSet<NodeId>> {
+        self.declined.get(&job.id()).filter(|nodes| self.may_run_elsewhere(job, nodes))
     }
 
     /// Counts the nodes that were declined for a job.
@@ -129,15 +138,33 @@ impl State {
         let reports = &mut Arc::make_mut(&mut self.fleet).memory;
         let before = reports.insert(node, memory.clone());
         let largest = reports.range(NodeId(1)..).map(|(_, it)| it.spare_bytes).max().unwrap_or(0);
-        // Free memory differs a little from start to start.
-        let is_met = |it: &WorkerMemory| it.spare_bytes - it.spare_bytes / 10 <= largest;
-        if reports.get(&AWAITED_WORKER).is_some_and(is_met) {
+        if reports.get(&AWAITED_WORKER).is_some_and(|it| it.is_replaced_by(largest)) {
             reports.remove(&AWAITED_WORKER);
         }
         if before.is_some_and(|before| memory.is_like(&before, before.spare_bytes)) {
             return;
         }
         self.undecline(node);
+    }
+
+    /// Lets jobs wait for a worker that is about to leave, if it is the largest.
+    pub(crate) fn await_memory_of(&mut self, node: NodeId) {
+        let Some(memory) = self.fleet.memory.get(&node).cloned() else { return };
+        let mut others = self.fleet.memory.iter().filter(|(id, _)| **id != node);
+        if others.any(|(_, other)| memory.is_replaced_by(other.spare_bytes)) {
+            return;
+        }
+        Arc::make_mut(&mut self.fleet).memory.insert(AWAITED_WORKER, memory);
+
+        // A job that was too large for it need not wait.
+        for job in Vec::from_iter(self.declined.keys().copied()) {
+            let nodes = &mut self.declined[&job];
+            if nodes.contains(&node) {
+                nodes.insert(AWAITED_WORKER);
+            } else {
+                nodes.remove(&AWAITED_WORKER);
+            }
+        }
     }
 
     /// Lets a worker that has changed try the waiting jobs again.

@@ -5,6 +5,7 @@
 
 use crate::reply::LogIndex;
 use crate::roster::NodeId;
+use crate::space::Space;
 use crate::state::State;
 use std::collections::BTreeMap;
 
@@ -19,6 +20,11 @@ pub struct Cluster {
     pub upgraded_at: LogIndex,
     /// The nodes that have object storage.
     pub storage: BTreeMap<NodeId, StorageReport>,
+    /// The nodes that are short of space. Each figure of free bytes includes the results that were
+    /// retained when it was reported; see [`State::space_of`]. From here on feature level 26.
+    pub space: BTreeMap<NodeId, Space>,
+    /// When it was last restored from a backup, in milliseconds; 0 if never.
+    pub restored_ms: u64,
 }
 
 /// How a node uses object storage.
@@ -44,6 +50,10 @@ pub enum ClusterChange {
     },
     /// Records a node's storage; `None` if it has none.
     ReportStorage(NodeId, Option<StorageReport>),
+    /// Records a node's space for results. From here on feature level 26.
+    ReportSpace(NodeId, Space),
+    /// Records the time of a restore, in milliseconds.
+    Restore(u64),
 }
 
 impl StorageReport {

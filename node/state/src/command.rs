@@ -108,6 +108,9 @@ pub enum Command {
     WithWebhook(Target, Box<Command>),
     /// Records how far a job's webhook has come.
     SetDelivery(SetDelivery),
+    /// Ends a lease without using up an attempt, for a cause that the job can wait out. Needs feature
+    /// level 26.
+    Defer(Fail, Cause),
 }
 
 /// Its match is exhaustive, so a new command is added here, and the property tests then demand a
@@ -133,6 +136,7 @@ kinds! {
     Expire ForgetKeys SetSettings SetNode RaiseFeatures Mark NoteAct ChangeRegistry ChangeRegions
     ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf Decline ChangeFleet Metered
     Charge EndAttempt TooLarge SetArchiveOf Delete ChangePools OfferSlot WithWebhook SetDelivery
+    Defer
 }
 
 /// Accepts a job.
@@ -465,9 +469,13 @@ impl Command {
             Command::OnBehalfOf(Caller::Worker(_), command) => {
                 command.features().max(features::WORKER_CLIENTS)
             }
+            Command::Defer(..)
+            | Command::ChangeCluster(ClusterChange::ReportSpace(..) | ClusterChange::Restore(_)) => {
+                features::RESILIENCE
+            }
             Command::WithWebhook(..) | Command::SetDelivery(_) => features::WEBHOOKS,
             Command::OfferSlot(..) => features::SLOT_OFFERS,
-            Command::ChangePools(_) => features::POOLS,
+            Command::ChangePools(change) => change.features(),
             Command::Submit(submit) if submit.pool().is_some() => features::POOLS,
             Command::ChangeFleet(FleetChange::CreateKey(key, _)) if key.pool.is_some() => {
                 features::POOLS

@@ -11,6 +11,7 @@ mod fleet;
 mod pools;
 mod regions;
 mod registry;
+mod resilience;
 
 use crate::command::{Submit, TenantKey};
 use crate::features;
@@ -107,6 +108,9 @@ impl State {
         }
         if level >= features::SLOT_OFFERS {
             encoder.list(self.offers.iter(), |out, (_, job)| out.bytes(&job.to_bytes()));
+        }
+        if level >= features::RESILIENCE {
+            encoder.resilience(self);
         }
         Digest(*encoder.hasher.finalize().as_bytes())
     }

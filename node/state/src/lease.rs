@@ -36,8 +36,7 @@ pub struct Lease {
     pub incarnation: u64,
 }
 
-/// Why a lease was taken back. It rides in the log for whoever reads it; the state treats all
-/// alike.
+/// Why a lease was taken back. Unless its holder has returned it, the lease counts as lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RevokeReason {
     /// The holder was not heard of for too long.

@@ -17,7 +17,7 @@
 //!                ▲                  │ ├──Fail────────► Failed
 //!                └──────────────────┘ └──Cancel──────► Cancelled  (from Queued too)
 //!          Fail · Revoke · RegisterNode · RemoveNode        only Forget drops these three
-//!          after Fail: in back-off until Release            Expire fails what has not ended
+//!          after Fail, Defer: in back-off until Release     Expire fails what has not ended
 //! ```
 //!
 //! It owns what every peer agrees upon: jobs, leases, nodes, settings. It must not know time, networks,
@@ -59,8 +59,10 @@ pub mod registry;
 pub mod reply;
 pub mod roster;
 pub mod routing;
+pub mod setbacks;
 pub mod settings;
 pub mod snapshot;
+pub mod space;
 mod speeds;
 pub mod stars;
 pub mod state;

@@ -88,6 +88,8 @@ pub struct LeasedJob {
     pub model: Option<Arc<str>>,
     /// Whether it runs on a candidate that is on trial, or is being rolled back.
     pub is_on_candidate: bool,
+    /// Whether the job has failed for good if this attempt counts.
+    pub is_last_attempt: bool,
 }
 
 /// What has become of a job that a worker has held.
@@ -197,6 +199,7 @@ impl State {
             tracestate: job.submit.tracestate.clone(),
             model: job.model.clone(),
             is_on_candidate: self.runs_on_candidate(job),
+            is_last_attempt: job.attempts.len() + 1 >= job.submit.attempts_max as usize,
         }
     }
 
@@ -296,6 +299,7 @@ impl LeasedJob {
             tracestate: String::new(),
             model: None,
             is_on_candidate: false,
+            is_last_attempt: false,
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::mutants::FeatureBug;
 use crate::queues::FairQueue;
 use crate::registry::RolloutPhase;
 use crate::roster::{Node, NodeId};
+use crate::space::FreeSpace;
 use crate::state::State;
 use std::cell::OnceCell;
 use std::cmp::Reverse;
@@ -29,9 +30,12 @@ const HEADS_MAX: usize = 4_096;
 /// Jobs go in serving order, to live nodes that have a free slot and an eligible model version, and
 /// that do not drain. Nodes out of rotation get none, unless all are. A canary gets its share of the
 /// leases and no more; only a cluster's sole worker gets all, if its share is above 0. A paused queue
-/// gives no leases. A job does not return to a node that was declined for it, and its last attempt
+/// gives no leases. A job does not return to a node that was declined for it, and after a failure it
 /// waits for a node where it has not failed: the free slots may all be on a broken one. A canary
 /// with a share also gets the jobs that are too large for every other node.
+///
+/// A job waits while its tenant has no space for results. Jobs that are deferred again and again
+/// get at most every second lease while others wait.
 ///
 /// A slot that is only offered is used when the job can have no free one. A job that was leased
 /// before does not use it, but keeps it from later jobs until it is free.
@@ -51,9 +55,21 @@ pub fn place(state: &State, alive: &BTreeSet<NodeId>, limit: usize) -> Vec<Assig
         let mut seen = BTreeSet::new();
         let pool = queue.and_then(|name| state.pool(name));
         let declined = pool.map_or(0, |_| state.declined.len().min(DECLINED_SKIPPED_MAX));
+        // Half of the leases, rounded up and down in turn.
+        let mut deferred_left = (limit + usize::from(own.assigned.is_multiple_of(2))) / 2;
+        let mut yielded = Vec::new();
         let mut give = |id: JobId| {
-            let is_new = seen.insert(id);
-            if is_new { slots.give(id, Some(state.indexed(&id))) } else { None }
+            if !seen.insert(id) {
+                return None;
+            }
+            if state.setbacks(id).is_none_or(|it| it.deferrals < 2) {
+                return slots.give(id, Some(state.indexed(&id)));
+            }
+            if deferred_left == 0 {
+                yielded.push(id);
+                return None;
+            }
+            slots.give(id, Some(state.indexed(&id))).inspect(|_| deferred_left -= 1)
         };
 
         let in_order = own.queue.try_serving(state.ageing(own), &mut give);
@@ -64,6 +80,9 @@ pub fn place(state: &State, alive: &BTreeSet<NodeId>, limit: usize) -> Vec<Assig
         if missing > 0 {
             assigns.extend(heads(own, limit).into_iter().filter_map(give).take(missing));
         }
+
+        let last = yielded.into_iter().filter_map(|id| slots.give(id, Some(state.indexed(&id))));
+        assigns.extend(last.take(limit - assigns.len()));
         assigns
     };
     let waiting = state.queues().filter(|(_, queue)| queue.has_waiting());
@@ -115,6 +134,7 @@ struct Slots<'a> {
     free: Vec<Free<'a>>,
     share: Option<Share>,
     triable: OnceCell<BTreeSet<NodeId>>,
+    space: FreeSpace<'a>,
 }
 
 #[derive(Clone, Copy)]
@@ -188,7 +208,8 @@ impl<'a> Slots<'a> {
             ),
             tier: (it.cost_ns / fastest).checked_ilog2().unwrap_or(0),
         });
-        Slots { state, free: free.collect(), nodes, share, triable: OnceCell::new() }
+        let space = state.free_space();
+        Slots { state, free: free.collect(), nodes, share, triable: OnceCell::new(), space }
     }
 
     fn count(&self) -> usize {
@@ -212,15 +233,18 @@ impl<'a> Slots<'a> {
         let attempts = job.map_or(&[][..], |job| &job.attempts);
         let avoided = job.and_then(|job| self.avoided(job));
         let is_canary = |it: &Candidate| share.is_some_and(|share| share.canary == it.id);
-        let is_new = |it: &Candidate| attempts.iter().all(|attempt| attempt.node != it.id);
+        let deferred_by = job.and_then(|job| state.setbacks(job.id())).map(|it| &it.workers);
+        let is_new = |it: &Candidate| {
+            attempts.iter().all(|attempt| attempt.node != it.id)
+                && deferred_by.is_none_or(|workers| !workers.contains(&it.id))
+        };
         let avoids = |it: &Candidate| avoided.is_some_and(|nodes| nodes.contains(&it.id));
         let fits = |it: &Candidate| {
             !avoids(it) && job.is_none_or(|job| state.accepts_model(job, &it.node.model))
         };
         let others = || self.nodes.iter().filter(|it| !is_canary(it));
-        let is_last = job.is_some_and(|job| attempts.len() + 1 == job.submit.attempts_max as usize);
-        let needs_new =
-            is_last && !attempts.is_empty() && others().any(|it| is_new(it) && fits(it));
+        let has_failed = !attempts.is_empty() || deferred_by.is_some_and(|it| !it.is_empty());
+        let needs_new = has_failed && others().any(|it| is_new(it) && fits(it));
         let needs_canary = || others().next().is_some() && others().all(avoids);
         let admits_canary =
             share.is_some_and(|it| it.is_due() || (it.percent > 0 && needs_canary()));
@@ -246,6 +270,10 @@ impl<'a> Slots<'a> {
 
     /// Takes the slot that the job prefers.
     fn give(&mut self, id: JobId, job: Option<&Job>) -> Option<Assign> {
+        if job.is_some_and(|job| self.space.holds_back(job)) {
+            return None;
+        }
+
         let position = self.choose(job)?;
         let chosen = &mut self.free[position].candidate;
         if chosen.slots > 0 {

@@ -5,6 +5,7 @@
 //! when its last worker leaves, so that jobs can wait for the next one.
 
 use crate::command::{RegisterNode, Submit};
+use crate::features;
 use crate::job::{ArtifactRef, Digest, Job};
 use crate::limits::{ARTIFACTS_MAX, POOL_NAME_BYTES_MAX, POOLS_MAX, WORKFLOW_FILES_MAX};
 use crate::mutants::FeatureBug;
@@ -36,6 +37,11 @@ pub struct Pool {
     pub catalogs: OrdMap<NodeId, Digest>,
     /// A moving average of the engine time for each unit of a job's cost; 0 until a job has succeeded.
     pub engine_us_mean: u64,
+    /// A digest of the node classes and models of each worker. From here on feature level 26.
+    pub contents: OrdMap<NodeId, Digest>,
+    /// The workers that have left and that jobs wait for, with their contents. No worker of the pool
+    /// has the same.
+    pub awaited: OrdMap<NodeId, Digest>,
 }
 
 /// One change of the pools. Each is safe to repeat.
@@ -50,6 +56,10 @@ pub enum PoolChange {
     Register(RegisterNode, Protocol),
     /// Records a worker's catalog. If it has changed, the worker is tried again for the jobs that it declined.
     ReportCatalog(NodeId, ArtifactRef),
+    /// Records the digest of a worker's node classes and models. From here on feature level 26.
+    ReportContents(NodeId, Digest),
+    /// Ends the wait for a worker that has left.
+    StopAwaiting(NodeId),
 }
 
 /// Why a pool refuses a command. The numbers are sent between nodes.
@@ -79,6 +89,12 @@ pub enum PoolRefusal {
     /// The worker's key is for another pool.
     #[error("the worker token is for one pool only; name that pool with --serves")]
     KeyScope = 7,
+    /// It would receive the requests for the built-in model.
+    #[error(
+        "the built-in model has this name; choose another, or have an administrator create the pool \
+         with `atelier pool add`"
+    )]
+    BuiltInName = 8,
 }
 
 /// Whether a text can name a pool: letters, digits and `.-_`, beginning with a letter or a digit.
@@ -139,11 +155,22 @@ impl fmt::Display for Protocol {
     }
 }
 
+impl PoolChange {
+    pub(crate) fn features(&self) -> u32 {
+        match self {
+            PoolChange::ReportContents(..) | PoolChange::StopAwaiting(_) => features::RESILIENCE,
+            _ => features::POOLS,
+        }
+    }
+}
+
 impl PoolRefusal {
     /// Returns the refusal that is sent as a number.
     pub fn from_number(number: u64) -> Option<PoolRefusal> {
-        use PoolRefusal::{Full, InUse, KeyScope, NameTaken, Protocol, Tenant, Unknown};
-        let all = [Unknown, Protocol, NameTaken, Tenant, InUse, Full, KeyScope];
+        use PoolRefusal::{
+            BuiltInName, Full, InUse, KeyScope, NameTaken, Protocol, Tenant, Unknown,
+        };
+        let all = [Unknown, Protocol, NameTaken, Tenant, InUse, Full, KeyScope, BuiltInName];
         all.into_iter().find(|it| *it as u64 == number)
     }
 }
@@ -151,7 +178,8 @@ impl PoolRefusal {
 impl Pool {
     /// Creates a pool that has run no job.
     pub fn new(protocol: Protocol) -> Pool {
-        Pool { protocol, catalogs: OrdMap::new(), engine_us_mean: 0 }
+        let (catalogs, contents, awaited) = Default::default();
+        Pool { protocol, catalogs, engine_us_mean: 0, contents, awaited }
     }
 
     /// Lists the different catalogs, first those that most workers have.
@@ -257,14 +285,21 @@ impl State {
     /// server has never been ready may never be.
     pub(crate) fn triable_in_pool<'a>(&'a self, name: &'a str) -> impl Iterator<Item = NodeId> {
         let was_ready = |node: &Node| node.slots > 0 || !node.class.is_empty();
-        let has_catalog = move |id| self.pool(name).is_some_and(|it| it.catalogs.contains_key(&id));
-        let triable = move |(id, node): &(NodeId, &Node)| was_ready(node) || has_catalog(*id);
-        let nodes = self.nodes_of(Some(name)).filter(triable).map(|(id, _)| id);
-        nodes.filter(|_| !FeatureBug::FirstDeclineFinal.is_on())
+        let pool = self.pool(name);
+        let has_reported = move |id| {
+            pool.is_some_and(|it| it.catalogs.contains_key(&id) || it.contents.contains_key(&id))
+        };
+        let triable = move |(id, node): &(NodeId, &Node)| was_ready(node) || has_reported(*id);
+
+        let present = self.nodes_of(Some(name)).filter(triable).map(|(id, _)| id);
+        let awaited = pool.into_iter().flat_map(|it| it.awaited.keys().copied());
+        present.chain(awaited).filter(|_| !FeatureBug::FirstDeclineFinal.is_on())
     }
 }
 
 /// Stands for all tenants in the setting `pools.tenants.<pool>`.
 pub const EVERY_TENANT: &str = "*";
+/// The departed workers that one pool waits for. Beyond them, it gives up the one with the lowest id.
+pub(crate) const AWAITED_MAX: usize = 64;
 /// The tenant of a job whose request and key name none.
 const DEFAULT_TENANT: &str = "default";

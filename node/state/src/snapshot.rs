@@ -16,6 +16,7 @@ use crate::regions::Regions;
 use crate::registry::Registry;
 use crate::reply::LogIndex;
 use crate::roster::{Node, NodeId};
+use crate::setbacks::Setbacks;
 use crate::settings::{self, SettingChange, SettingValue, Settings, SettingsRecord};
 use crate::state::{FeatureLevel, State};
 use crate::trail::TrailRecord;
@@ -88,6 +89,8 @@ pub struct Snapshot {
     /// The ages of each queue's priorities, unless all are 0; the image queue has no name. Empty
     /// below feature level 26.
     pub ages: BTreeMap<Option<Arc<str>>, [u64; PRIORITIES]>,
+    /// Of unfinished jobs. Empty below feature level 26.
+    pub setbacks: BTreeMap<JobId, Setbacks>,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -154,6 +157,7 @@ impl State {
             webhooks: self.webhooks.records.clone().into_iter().collect(),
             ages: aged.map(|(name, queue)| (name.map(Arc::from), queue.ages.0)).collect(),
             declined: self.declined.clone().into_iter().collect(),
+            setbacks: self.setbacks.clone().into_iter().collect(),
             reference_models: self.reference_models.clone().into_iter().collect(),
         }
     }
@@ -190,6 +194,7 @@ impl State {
             usage: snapshot.usage,
             pools: snapshot.pools.into_iter().collect(),
             declined: snapshot.declined.into_iter().collect(),
+            setbacks: snapshot.setbacks.into_iter().collect(),
             reference_models: snapshot.reference_models.into_iter().collect(),
             nodes: snapshot.nodes.into_iter().collect(),
             ..State::default()

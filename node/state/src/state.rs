@@ -24,7 +24,9 @@ use crate::regions::Regions;
 use crate::registry::Registry;
 use crate::reply::LogIndex;
 use crate::roster::{Node, NodeId};
+use crate::setbacks::Setbacks;
 use crate::settings::{Settings, SettingsRecord};
+use crate::space::ResultBytes;
 use crate::speeds::Speeds;
 use crate::stars::Stars;
 use crate::trail::TrailRecord;
@@ -58,6 +60,7 @@ pub struct State {
     pub(crate) cluster: Arc<Cluster>,
     // The nodes that were declined for each unfinished request, or cannot run another job.
     pub(crate) declined: OrdMap<JobId, BTreeSet<NodeId>>,
+    pub(crate) setbacks: OrdMap<JobId, Setbacks>,
     pub(crate) reference_models: OrdMap<Arc<str>, Arc<str>>,
     pub(crate) fleet: Arc<Fleet>,
     pub(crate) usage: Usage,
@@ -76,6 +79,7 @@ pub struct State {
     // Succeeded jobs that await archiving, or are starred.
     pub(crate) backlog: OrdSet<(LogIndex, JobId)>,
     pub(crate) stars: Stars,
+    pub(crate) results: ResultBytes,
     // Of succeeded jobs, in milliseconds; none is 0.
     pub(crate) engine_times: OrdMap<JobId, u32>,
     pub(crate) bytes: JobBytes,
@@ -495,13 +499,13 @@ impl State {
         self.features.0 >= features::SETTINGS
     }
 
-    pub(crate) fn has_ages(&self) -> bool {
+    pub(crate) fn is_resilient(&self) -> bool {
         self.features.0 >= features::RESILIENCE
     }
 
     pub(crate) fn ageing(&self, queue: &FairQueue) -> Ageing {
         let jobs = if self.has_level_2() { self.settings.queue_ageing_jobs() } else { 0 };
-        let uses_ages = self.has_ages() && !FeatureBug::BacklogAgesTogether.is_on();
+        let uses_ages = self.is_resilient() && !FeatureBug::BacklogAgesTogether.is_on();
         Ageing { assigned: queue.assigned, jobs, ages: uses_ages.then_some(queue.ages) }
     }
 

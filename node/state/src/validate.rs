@@ -6,9 +6,10 @@
 mod registry;
 
 use crate::auth::{AuthChange, KEY_NAME_BYTES_MAX, Role, is_key_name};
+use crate::blame::{Cause, Retry};
 use crate::cluster::ClusterChange;
 use crate::command::{
-    Command, Complete, RegisterNode, RemoveNode, Revoke, SetNode, SetSettings, Submit,
+    Command, Complete, Fail, RegisterNode, RemoveNode, Revoke, SetNode, SetSettings, Submit,
 };
 use crate::features;
 use crate::fleet::FleetChange;
@@ -47,6 +48,7 @@ pub(crate) fn check_at(command: &Command, level: u32) -> Result<(), Refusal> {
             check_job(assign.job)?;
             check_node("node", assign.node)
         }
+        Command::Defer(fail, cause) => check_deferral(fail, *cause),
         Command::Complete(complete) => check_complete(complete, level),
         Command::Fail(fail)
         | Command::FailExternal(fail)
@@ -143,6 +145,13 @@ fn check_fleet(change: &FleetChange) -> Result<(), Refusal> {
     }
 }
 
+fn check_deferral(fail: &Fail, cause: Cause) -> Result<(), Refusal> {
+    if fail.permanent || cause.consequences().retry != Retry::Deferred {
+        return Err(invalid("cause", "one that a job can wait out", cause.code()));
+    }
+    check_holder(fail.job, fail.token)
+}
+
 fn check_pools(change: &PoolChange) -> Result<(), Refusal> {
     match change {
         PoolChange::Add(name, _, author) | PoolChange::Remove(name, author) => {
@@ -154,6 +163,9 @@ fn check_pools(change: &PoolChange) -> Result<(), Refusal> {
         }
         PoolChange::ReportCatalog(node, catalog) => {
             check_node("node", *node).and(check_artifact(catalog))
+        }
+        PoolChange::ReportContents(node, _) | PoolChange::StopAwaiting(node) => {
+            check_node("node", *node)
         }
     }
 }
@@ -170,8 +182,10 @@ fn check_pool_name(name: &str) -> Result<(), Refusal> {
 fn check_cluster(change: &ClusterChange) -> Result<(), Refusal> {
     match change {
         ClusterChange::Identify { id: 0, .. } => Err(invalid("id", "one above 0", 0)),
-        ClusterChange::Identify { .. } => Ok(()),
-        ClusterChange::ReportStorage(node, None) => check_node("node", *node),
+        ClusterChange::Identify { .. } | ClusterChange::Restore(_) => Ok(()),
+        ClusterChange::ReportStorage(node, None) | ClusterChange::ReportSpace(node, _) => {
+            check_node("node", *node)
+        }
         ClusterChange::ReportStorage(_, Some(report)) => {
             length("location", report.location.len(), 1..=LOCATION_BYTES_MAX)?;
             length(

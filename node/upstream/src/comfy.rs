@@ -15,6 +15,7 @@ mod events;
 mod excerpt;
 mod files;
 mod history;
+mod offers;
 mod prompt;
 mod readiness;
 mod run;
@@ -28,6 +29,7 @@ use atelier_state::blame::Cause;
 use atelier_state::pools::Protocol;
 use bytes::Bytes;
 use client::Client;
+use offers::Offers;
 use run::{Failure, Run};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -54,11 +56,12 @@ pub(crate) struct Comfy {
     turn: Mutex<Memory>,
     /// False until a health check has found the queue empty and the executor alive.
     is_admitted: AtomicBool,
-    /// A probe evicts the server's cached models, so only a start, a crash or a hang causes one.
+    /// A probe evicts the server's cached models, so only a start or a failure causes one.
     needs_probe: AtomicBool,
     unresponsive_since: watch::Sender<Option<Instant>>,
     catalog: watch::Sender<Bytes>,
     catalog_wanted: Notify,
+    offers: Offers,
 }
 
 /// What is known about the server's queue and cache.
@@ -78,6 +81,9 @@ struct Memory {
     has_restarted: bool,
     /// From then on, another worker's prompt is no leftover, and is left alone.
     was_ever_admitted: bool,
+    /// The error of the last workflow, if the server's disk caused it. A probe writes too little to
+    /// find that.
+    disk_error: Option<String>,
 }
 
 impl Comfy {
@@ -96,6 +102,7 @@ impl Comfy {
             unresponsive_since: watch::Sender::new(None),
             catalog,
             catalog_wanted: Notify::new(),
+            offers: Offers::default(),
         })
     }
 
@@ -149,7 +156,9 @@ impl Comfy {
         let client = Client::new(&self.server).await;
         let client = client.inspect_err(|cause| self.withdraw(cause)).map_err(unfit)?;
         let silence_max = Duration::from_millis(self.server.settings.timeout_ms);
-        let run = Run { client: &client, worker: &self.id, events, silence_max };
+        let run =
+            Run { client: &client, worker: &self.id, offers: &self.offers, events, silence_max };
+        memory.disk_error = None;
         let ended = stop.run_until_cancelled(run.workflow(request, &work.inputs, memory)).await;
         let error = match ended {
             Some(Ok(outputs)) => return Ok(outputs),
@@ -170,7 +179,7 @@ impl Comfy {
         let text = failure.to_string();
         match failure {
             Failure::Workflow(error) => {
-                if error.cause == Cause::Capacity {
+                if matches!(error.cause, Cause::Capacity | Cause::Storage) {
                     self.catalog_wanted.notify_one();
                 }
                 error

@@ -13,11 +13,13 @@ use self::target::Target;
 use crate::server::{Checks, Server};
 use crate::transport::{Unavailable, describe, read_within};
 use atelier_engine::pool::images_of;
-use atelier_engine::port::{EngineError, EngineEvent, Output, Work, WorkError};
+use atelier_engine::port::{EngineError, EngineEvent, Inputs, Output, Work, WorkError};
 use atelier_openai::error_message;
 use atelier_ports::tasks;
+use atelier_proto::client::v1 as wire;
 use atelier_state::Warning;
 use atelier_state::blame::Cause;
+use atelier_state::registry::PROBE_PROMPTS;
 use reqwest::StatusCode;
 use reqwest::header::RETRY_AFTER;
 use std::sync::Arc;
@@ -61,13 +63,31 @@ impl Images {
         ended.unwrap_or_else(|| Err(EngineError::Stopped.into()))
     }
 
+    /// Has the server generate one image of its default size. A refusal shows that it works, too.
+    pub(crate) async fn probe(&self) -> Result<(), EngineError> {
+        let image = wire::TextToImage { prompt: PROBE_PROMPTS[0].to_owned(), ..Default::default() };
+        let job = wire::PoolImages { image: Some(image), ..Default::default() };
+        match self.request(job, Inputs::default()).await {
+            Err(failed) if !failed.is_final && failed.cause != Cause::Capacity => Err(failed.error),
+            _ => Ok(()),
+        }
+    }
+
     async fn generate(&self, work: Work) -> Result<Vec<Output>, WorkError> {
         let Some(job) = images_of(&work.kind, &work.parameters) else {
             let text = format!("this node cannot run {} jobs", work.kind);
             return Err(EngineError::Refused(text).into());
         };
+        self.request(job, work.inputs).await
+    }
+
+    async fn request(
+        &self,
+        job: wire::PoolImages,
+        inputs: Inputs,
+    ) -> Result<Vec<Output>, WorkError> {
         let target = self.target.borrow().clone().ok_or_else(unavailable)?;
-        let request = off_runtime(move || Request::new(target, job, &work.inputs)).await?;
+        let request = off_runtime(move || Request::new(target, job, &inputs)).await?;
         let limit = Instant::now() + OVERLOADED_MAX;
         loop {
             let reply = self.exchange(&request).await?;

@@ -107,6 +107,13 @@ impl Engine for PoolEngine {
         }
     }
 
+    fn probe(&self) -> BoxFuture<'_, Result<(), EngineError>> {
+        match &self.api {
+            Api::Comfy(comfy) => Box::pin(comfy.probe_after_failure()),
+            Api::Images(images) => Box::pin(images.probe()),
+        }
+    }
+
     fn ready(&self) -> watch::Receiver<EngineState> {
         self.server.state()
     }

@@ -11,6 +11,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod catalog;
 mod error;
 mod graph;
 mod input_name;

@@ -7,12 +7,14 @@
 use super::ensure;
 use atelier_state::pools::PoolChange;
 use atelier_state::{Command, Digest, Fail, JobId, NodeId, Phase, Reply, SettingValue, State};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The name of the simulated pool.
 pub(crate) const POOL: &str = "studio";
 /// The error of a simulated server contains this if it lacks a workflow's model.
 pub(crate) const MISSING: &str = "the server lacks the model";
+/// A server is asked again when another one leaves, but not without end.
+const DECLINES_MAX: u32 = 4;
 
 /// What the rig knows about workers and workflows.
 pub(crate) trait Truth {
@@ -29,6 +31,8 @@ pub(crate) struct Workflows {
     tenants: BTreeSet<String>,
     /// The workers that have reported a catalog. The cluster waits for them while they are down.
     reported: BTreeSet<NodeId>,
+    /// How often each process has declined each job.
+    declines: BTreeMap<(JobId, NodeId, u64), u32>,
 }
 
 impl Workflows {
@@ -99,7 +103,7 @@ impl Workflows {
     }
 
     fn check_decline(
-        &self,
+        &mut self,
         truth: &impl Truth,
         fail: &Fail,
         (before, after): (&State, &State),
@@ -109,6 +113,13 @@ impl Workflows {
         if is.phase != Phase::Failed {
             let is_free = is.attempts.len() == was.attempts.len() && !is.is_delayed();
             ensure(is_free, || format!("job {id} lost an attempt to a missing model"))?;
+
+            let lease = was.lease().ok_or("a declined job had no lease")?;
+            let count = self.declines.entry((id, lease.node, lease.incarnation)).or_default();
+            *count += 1;
+            ensure(*count <= DECLINES_MAX, || {
+                format!("node {} was asked {count} times for job {id}", lease.node)
+            })?;
             return Ok("a workflow is declined");
         }
         let mut workers = before.nodes().filter(|(node, record)| {

@@ -16,6 +16,8 @@ const PART_MS: u64 = 60_000;
 const SPARES: u64 = 2;
 /// Of every 20 seeds, those that get [`Plan::for_copies`].
 const SEEDS_FOR_COPIES: [u64; 3] = [17, 18, 19];
+/// Of every 20 seeds, those that get [`Plan::with_backlogs`].
+const SEEDS_FOR_BACKLOGS: [u64; 3] = [14, 15, 16];
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 impl Plan {
@@ -23,6 +25,10 @@ impl Plan {
     pub fn of(seed: u64) -> Plan {
         if SEEDS_FOR_COPIES.contains(&(seed % 20)) {
             return Plan::for_copies(seed);
+        }
+        if SEEDS_FOR_BACKLOGS.contains(&(seed % 20)) {
+            let plan = sites::draw(&mut Rng::of(seed, "cluster sites"), draw(seed, LONG_MS));
+            return plan.with_backlogs();
         }
 
         let plan = pools::draw(&mut Rng::of(seed, "cluster pool"), Plan::without_pool(seed));

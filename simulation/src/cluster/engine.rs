@@ -42,6 +42,10 @@ const LARGE_BYTES: usize = 110_000;
 pub(super) const HUGE: &str = "mural";
 /// Until the faults end, an engine refuses a job with this word in its prompt.
 pub(super) const REFUSED_JOB: &str = "gibberish";
+/// A job with this word in its prompt fails on every engine, with an error that does not say why.
+pub(super) const FAULTY_JOB: &str = "poison";
+/// The error of a model version that is defective.
+pub(super) const DEFECTIVE_MODEL: &str = "the image is not a number";
 /// The first work number of the probes of health checks and rollouts.
 const PROBES: u64 = 1 << 62;
 
@@ -153,7 +157,7 @@ impl Device {
     /// Applies the model's defect to a piece of work: returns the time of its steps, or its error.
     fn pace(&self, step: Duration, is_probe: bool) -> Result<Duration, EngineError> {
         let is_healed = self.is_healed.load(Ordering::SeqCst);
-        let failed = Err(EngineError::Failed(format!("{MADE}: the image is not a number")));
+        let failed = Err(EngineError::Failed(format!("{MADE}: {DEFECTIVE_MODEL}")));
         match self.model.borrow().defect() {
             Some(Defect::FailsProbes) if is_probe => failed,
             Some(Defect::FailsJobs) if !is_probe && !is_healed => failed,
@@ -243,11 +247,15 @@ pub(crate) fn picture(class: u64, model: &str, parameters: &[u8]) -> Bytes {
 
 fn decoded(latents: Bytes, parameters: &[u8]) -> Bytes {
     let sizes = [(LARGE, LARGE_BYTES), (HUGE, bandwidth::IMAGE_BYTES as usize)];
-    let has = |word: &str| parameters.windows(word.len()).any(|it| it == word.as_bytes());
-    match sizes.into_iter().find(|(word, _)| has(word)) {
+    match sizes.into_iter().find(|(word, _)| has_word(parameters, word)) {
         Some((_, bytes)) => latents.repeat(bytes / latents.len()).into(),
         None => latents,
     }
+}
+
+/// Whether a job's prompt has a word.
+pub(super) fn has_word(parameters: &[u8], word: &str) -> bool {
+    parameters.windows(word.len()).any(|it| it == word.as_bytes())
 }
 
 /// Checks that a job comes with its input images and LoRAs.
@@ -352,8 +360,11 @@ impl Engine for HostEngine {
                 let message = format!("{MADE}: {TOO_LARGE}: it needs {needed} bytes, of {spare}");
                 return Err(WorkError::too_large(message, needed - spare));
             }
-            let mut words = request.parameters.windows(REFUSED_JOB.len());
-            let is_refused = words.any(|word| word == REFUSED_JOB.as_bytes());
+            if has_word(&request.parameters, FAULTY_JOB) {
+                self.device.begin(request.parameters);
+                return Err(EngineError::Failed(format!("{MADE}: an internal error")).into());
+            }
+            let is_refused = has_word(&request.parameters, REFUSED_JOB);
             if is_refused && !self.device.is_healed.load(Ordering::SeqCst) {
                 self.device.begin(request.parameters);
                 return Err(EngineError::Refused(format!("{MADE}: an invalid prompt")).into());

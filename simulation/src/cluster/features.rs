@@ -32,6 +32,8 @@ pub enum Feature {
     WorkerKeys,
     /// The last two ephemeral workers serve a ComfyUI pool, and without `Chat` some nodes too.
     Pool,
+    /// Disks for images can fill, and the catalogs of a pool's servers differ at each reading.
+    Backlogs,
 }
 
 /// An API key.

@@ -3,6 +3,7 @@
 use super::clients::{job_id, submission};
 use super::context::{Context, retry};
 use super::deeds::{Deed, DeedKind};
+use super::engine::FAULTY_JOB;
 use super::features::{Feature, Key, Task};
 use super::operator::configure;
 use super::plan::{Act, ActKind, Plan};
@@ -60,6 +61,8 @@ pub enum FloodKind {
     Starred,
     /// Jobs with a webhook. Some fail, and some are cancelled, deleted or redelivered.
     Webhooks,
+    /// Jobs that fail on every engine.
+    Faulty,
 }
 
 impl Flood {
@@ -215,6 +218,7 @@ pub(super) async fn submit(context: &Context, Flood { first, jobs, kind }: Flood
     let numbers = FIRST + first..FIRST + first + jobs;
     let subject = match kind {
         FloodKind::Images | FloodKind::Cancelled | FloodKind::Starred => "thumbnail",
+        FloodKind::Faulty => FAULTY_JOB,
         FloodKind::Webhooks => return webhooks::submit(context, numbers).await.unwrap_or(()),
         // Below this level, a job that is too large uses up its attempts.
         _ if context.newest().is_none_or(|view| view.state.features() < features::CAUSES) => return,

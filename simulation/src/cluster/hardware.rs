@@ -1,6 +1,7 @@
 //! What of a machine outlives its processes, and the world that it makes for each of them.
 
 use super::Plant;
+use super::backlogs::FillingShelf;
 use super::bucket::Bucket;
 use super::chat;
 use super::clock::HostClock;
@@ -28,7 +29,7 @@ use atelier_state::limits::FEATURES;
 use futures_util::FutureExt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 /// The cluster's name.
@@ -81,6 +82,7 @@ pub(crate) struct Hardware {
     shape: Shape,
     setup: Setup,
     pub(super) shelf: MemoryShelf,
+    pub(super) is_store_full: Arc<AtomicBool>,
     /// `None` in a plan without model versions.
     pub(super) files: Option<Files>,
 }
@@ -124,6 +126,7 @@ impl Hardware {
             setup: setup.clone(),
             disk: timed_disk(shape.seed ^ (id << 32)),
             shelf: MemoryShelf::new(Arc::new(clock.clone())),
+            is_store_full: Arc::default(),
             clock,
             device,
             // Whoever joins later is new.
@@ -296,7 +299,7 @@ impl Hardware {
             dial,
             tls: None,
             store: Arc::new(self.disk.open()),
-            shelf: Arc::new(self.shelf.clone()),
+            shelf: self.image_store(),
             engine: self.engine(),
             files: self.files.as_ref().map(Files::data),
             blobs: self.bucket().map(|bucket| Arc::new(bucket) as _),
@@ -330,6 +333,14 @@ impl Hardware {
         (parts, options)
     }
 
+    fn image_store(&self) -> Arc<dyn Shelf> {
+        let images = self.shelf.clone();
+        if !self.setup.has(Feature::Backlogs) {
+            return Arc::new(images);
+        }
+        Arc::new(FillingShelf { images, is_full: self.is_store_full.clone() })
+    }
+
     fn entropy(&self, life: u64) -> Arc<dyn Entropy> {
         Arc::new(SimulatedEntropy::new(self.shape.seed ^ (self.id << 16) ^ life))
     }
@@ -340,7 +351,9 @@ impl Hardware {
         // A version from before pools has no engine for one.
         if self.serves_pool() && self.level() >= POOLS {
             let models = self.shape.pool_models(self.id);
-            return Some(Arc::new(PoolEngine::new(step, self.device.clone(), models)));
+            let has_random_default = self.setup.has(Feature::Backlogs);
+            let engine = PoolEngine::new(step, self.device.clone(), models, has_random_default);
+            return Some(Arc::new(engine));
         }
         let engine = HostEngine::new(step, self.device.clone(), is_forgetful);
         self.generates().then(|| Arc::new(engine) as _)

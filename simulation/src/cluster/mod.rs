@@ -15,6 +15,7 @@
 //! What sockets, HTTP/2 and threads add is the business of other rigs.
 
 mod acts;
+mod backlogs;
 mod backups;
 mod bandwidth;
 mod blob_monitor;
@@ -59,6 +60,7 @@ mod site_monitor;
 mod sites;
 mod sizes;
 mod sole_voter;
+mod success;
 mod survival;
 mod swarm;
 mod tasks;

@@ -35,6 +35,8 @@ use tokio::time::timeout;
 const JOB: u64 = 800_000;
 /// How long a neighbour's operator waits for its backups.
 const BACKUPS_MAX: Duration = Duration::from_secs(20);
+/// Half of the restores take place this much later, which is beyond the age limit of jobs.
+const OLD_BACKUP_MS: i64 = 8 * 24 * 60 * 60 * 1_000;
 
 /// Runs the rehearsals and namesakes of a plan, one after another.
 pub(super) fn play(context: &Arc<Context>) -> impl Future<Output = Infallible> + use<> {
@@ -97,6 +99,9 @@ async fn restore(context: &Context, number: u64, is_last: bool) -> Result<bool, 
         return Ok(false);
     };
     let mut node = Neighbour::new(context, number);
+    if context.plan.shape.seed.is_multiple_of(2) {
+        node.hardware.clock.skew(OLD_BACKUP_MS);
+    }
     let restore = async {
         let backup = backups::fetch(&bucket, &newest.directory).await?;
         node.restore(&backup).await.map(|()| backup.state)
@@ -108,6 +113,7 @@ async fn restore(context: &Context, number: u64, is_last: bool) -> Result<bool, 
     }
     node.start().await?;
     node.check_restored(&state).await.map_err(|why| format!("{}: {why}", newest.directory))?;
+    node.check_retained(&state).map_err(|why| format!("{}: {why}", newest.directory))?;
     node.finish_workflows(&state).await.map_err(|why| format!("{}: {why}", newest.directory))?;
     let results = context.ledger().results.clone();
     for mut result in results.into_iter().filter(|it| is_last && it.order.keep) {
@@ -224,6 +230,16 @@ impl<'a> Neighbour<'a> {
             return Err("it is open, and the cluster was closed".to_owned());
         }
         Ok(())
+    }
+
+    /// Checks that the backup's finished images are there, however old it is.
+    fn check_retained(&self, backup: &State) -> Result<(), String> {
+        let state = self.state().ok_or("it does not run")?;
+        let is_at_limit = backup.terminal_count() >= backup.settings().retention_jobs() / 2;
+        match backup.succeeded().find(|(id, _)| state.job(**id).is_none()) {
+            Some((id, _)) if !is_at_limit => Err(format!("job {id} is purged after the restore")),
+            _ => Ok(()),
+        }
     }
 
     /// Starts a worker of the pool, and checks that the backup's unfinished workflows end on it.

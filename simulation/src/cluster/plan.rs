@@ -426,6 +426,11 @@ pub enum FaultKind {
         #[serde(default)]
         refused: bool,
     },
+    /// A node's disk has no space for images, while its log keeps working.
+    FullStore {
+        /// Whose.
+        peer: u64,
+    },
 }
 
 impl FaultKind {
@@ -454,6 +459,7 @@ impl FaultKind {
             SlowDisk { peer, .. } => Some(("sync", peer)),
             DiskFailure { peer } | FullDisk { peer } | Unreadable { peer } => Some(("disk", peer)),
             Skew { peer, .. } => Some(("clock", peer)),
+            FullStore { peer } => Some(("images", peer)),
             SlowLinks { .. } => Some(("latency", 0)),
             Resets { .. } => Some(("calls", 0)),
             CheckpointLoss => Some(("checkpoints", 0)),
@@ -493,6 +499,7 @@ impl FaultKind {
             | SlowDisk { peer, .. }
             | DiskFailure { peer }
             | FullDisk { peer }
+            | FullStore { peer }
             | Unreadable { peer }
             | Damage { peer, .. }
             | OldDisk { peer }
@@ -533,6 +540,7 @@ impl FaultKind {
             FaultKind::Engine { trouble, .. } => trouble.name(),
             FaultKind::SlowDisk { .. } => "slow disk",
             FaultKind::FullDisk { .. } => "full disk",
+            FaultKind::FullStore { .. } => "full image store",
             FaultKind::Unreadable { .. } => "unreadable disk",
             FaultKind::DiskFailure { .. } => "disk failure",
             FaultKind::Damage { how, .. } => how.name(),

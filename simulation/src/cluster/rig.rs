@@ -24,8 +24,8 @@ use super::sites::Site;
 use super::versions::{self, Defect};
 use super::{Plant, Run, Since};
 use super::{
-    backups, deeds, greedy, intruder, neighbours, orders, pools, regeneration, results, survival,
-    tasks, webhooks,
+    backups, deeds, greedy, intruder, neighbours, orders, pools, regeneration, results, success,
+    survival, tasks, webhooks,
 };
 use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
@@ -34,6 +34,7 @@ use crate::world::{Failure, Rng};
 use atelier_state::limits::FEATURES;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -145,6 +146,7 @@ impl Rig {
         hosts.iter().for_each(|host| host.hardware.device.heal());
         context.bucket().inspect(|bucket| bucket.set_latency(FAST_MS));
         self.converge().await?;
+        success::judge(&context)?;
         pools::judge(&context).await?;
         self.converge().await?;
         webhooks::judge(&context)?;
@@ -347,6 +349,11 @@ async fn befall_machine(kind: FaultKind, host: &Host, until: Instant, onlooker: 
         }
         FaultKind::DiskFailure { .. } => host.fail_disk_until(Failure::Writes, until).await,
         FaultKind::FullDisk { .. } => host.fail_disk_until(Failure::Full, until).await,
+        FaultKind::FullStore { .. } => {
+            host.hardware.is_store_full.store(true, Ordering::SeqCst);
+            sleep_until(until).await;
+            host.hardware.is_store_full.store(false, Ordering::SeqCst);
+        }
         FaultKind::Unreadable { .. } => host.fail_disk_until(Failure::Reads, until).await,
         FaultKind::Damage { how, .. } => harm::damage(host, how, until, onlooker).await,
         FaultKind::OldDisk { .. } => harm::resurrect(host, until, onlooker).await,

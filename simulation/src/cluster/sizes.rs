@@ -1,6 +1,7 @@
 //! Workers with different amounts of memory, and jobs that are too large for some or all of them.
 
 use super::context::Context;
+use super::engine::has_word;
 use super::features::Feature;
 use super::greedy::FloodKind;
 use super::plan::{ActKind, Plan, Shape};
@@ -21,9 +22,8 @@ pub(super) fn spare_bytes(machine: u64, shape: &Shape) -> u64 {
 
 /// Returns the memory that a job needs.
 pub(super) fn needed_bytes(parameters: &[u8]) -> u64 {
-    let has = |word: &str| parameters.windows(word.len()).any(|it| it == word.as_bytes());
     let needs = [(OVERSIZED_JOB, 8 * GIB), (LARGE_JOB, 2 * GIB)];
-    needs.into_iter().find(|(word, _)| has(word)).map_or(0, |(_, bytes)| bytes)
+    needs.into_iter().find(|(word, _)| has_word(parameters, word)).map_or(0, |(_, bytes)| bytes)
 }
 
 impl Plan {

@@ -100,6 +100,7 @@ fn can_be(kind: &FaultKind) -> bool {
         | FaultKind::Detach { .. }
         | FaultKind::Bucket { .. }
         | FaultKind::LostImage
+        | FaultKind::FullStore { .. }
         | FaultKind::DamagedFiles { .. }
         | FaultKind::OldDisk { .. } => false,
     }

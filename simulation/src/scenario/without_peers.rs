@@ -136,7 +136,9 @@ fn befallen(fault: &cluster::Fault, workers: u64) -> Vec<Fault> {
             return how.parts(site, workers).into_iter().flat_map(part).collect();
         }
         Of::Bucket { .. } | Of::LostImage | Of::DamagedFiles { .. } => Vec::new(),
-        Of::CheckpointLoss | Of::Skew { .. } | Of::Detach { .. } => Vec::new(),
+        Of::CheckpointLoss | Of::Skew { .. } | Of::Detach { .. } | Of::FullStore { .. } => {
+            Vec::new()
+        }
     };
     let (at_ms, for_ms) = (fault.at_ms, fault.for_ms);
     kinds.into_iter().map(|kind| Fault { at_ms, for_ms, kind }).collect()

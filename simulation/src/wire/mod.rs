@@ -62,7 +62,7 @@ fn can_be(kind: &FaultKind) -> bool {
         | FaultKind::Skew { .. } => true,
         FaultKind::Bucket { .. } | FaultKind::LostImage | FaultKind::DamagedFiles { .. } => false,
         FaultKind::Damage { .. } | FaultKind::OldDisk { .. } | FaultKind::Outage { .. } => false,
-        FaultKind::Stop { .. } | FaultKind::Detach { .. } => false,
+        FaultKind::Stop { .. } | FaultKind::Detach { .. } | FaultKind::FullStore { .. } => false,
     }
 }
 

@@ -301,6 +301,7 @@ impl Rig {
             FaultKind::CheckpointLoss => self.sockets.troubles.lose_checkpoints(begins),
             FaultKind::Bucket { .. }
             | FaultKind::LostImage
+            | FaultKind::FullStore { .. }
             | FaultKind::DamagedFiles { .. }
             | FaultKind::Damage { .. }
             | FaultKind::OldDisk { .. }

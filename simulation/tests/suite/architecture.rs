@@ -31,7 +31,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("upstream", "engine files net openai ports proto state workflow", "testing"),
     ("artifacts", "engine files net ports proto state", ""),
     ("backup", "artifacts blobs engine files ports proto raft state storage workflow", "net"),
-    ("cluster", "artifacts codec engine imaging net ports proto state", ""),
+    ("cluster", "artifacts codec engine imaging net ports proto state workflow", ""),
     ("fleet", "artifacts cluster codec engine net ports proto state workflow", ""),
     ("metrics", "artifacts cluster engine net ports prompt proto state", ""),
     (

@@ -63,7 +63,7 @@ class Job:
     error: str
     position: int
     """1 for the next job in the queue; 0 if it is not queued."""
-    waiting_reason: Literal["no_worker", "paused"] | None = None
+    waiting_reason: Literal["no_worker", "paused", "storage", "unhealthy_worker"] | None = None
     """Why a queued job cannot start; `None` if it only waits for its turn."""
     archive: Literal["none", "pending", "archived"]
     """Whether the job is kept, and whether its images are in object storage yet."""

@@ -12,7 +12,12 @@ from ._models import Event
 if TYPE_CHECKING:
     from tqdm import tqdm
 
-_WAITING = {"no_worker": " (no worker is ready)", "paused": " (the queue is paused)"}
+_WAITING = {
+    "no_worker": " (no worker is ready)",
+    "paused": " (the queue is paused)",
+    "storage": " (the storage is full or unavailable)",
+    "unhealthy_worker": " (no healthy worker is ready)",
+}
 
 
 @contextmanager

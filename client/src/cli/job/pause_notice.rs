@@ -1,4 +1,4 @@
-//! Reports that a job is waiting because the queue is paused or no worker is ready.
+//! Reports that a job is waiting, and what for.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cli::config::change::find;
 use crate::cli::connection::context::Context;
+use crate::cli::output::text::plain;
 use crate::cli::queue::pause::{PAUSED, paused_by};
 
 /// How soon it is seen that the job waits.
@@ -77,11 +78,18 @@ async fn words(client: &Client, job: JobId) -> Option<String> {
     if let Some(words) = pause_words(client).await {
         return Some(words);
     }
-    match client.job_info(job).await.ok()?.waiting_reason()? {
-        WaitingReason::NoWorker => Some(NO_WORKER.to_owned()),
-        WaitingReason::Paused => Some(PAUSED_BY_OPERATOR.to_owned()),
-        _ => None,
-    }
+
+    let job = client.job_info(job).await.ok()?;
+    let words = match job.waiting_reason()? {
+        WaitingReason::Paused => return Some(PAUSED_BY_OPERATOR.to_owned()),
+        WaitingReason::NoWorker => NO_WORKER.to_owned(),
+        WaitingReason::Unknown => return None,
+        reason => format!("{reason}; the job waits, and loses no attempt"),
+    };
+    Some(match job.error.as_str() {
+        "" => words,
+        error => format!("{words} (last error: {})", plain(error)),
+    })
 }
 
 /// Says that the queue is paused, and why as far as the history goes back; `None` where it is not,

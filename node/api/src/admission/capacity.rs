@@ -5,8 +5,8 @@ use crate::archive::{check_star_in_advance, check_star_space};
 use crate::error::{bytes_full, image_store_full, no_space};
 use crate::messages::errors;
 use atelier_artifacts::CacheUsage;
-use atelier_state::Submit;
 use atelier_state::limits::STAR_IMAGE_BYTES_RESERVED;
+use atelier_state::{State, Submit};
 use tonic::Status;
 
 impl Intake<'_> {
@@ -31,12 +31,7 @@ impl Intake<'_> {
         }
 
         let images = self.admission.artifacts.usage();
-        if let Some(CacheUsage { bytes, bytes_max, is_full: true }) = images {
-            return Err(image_store_full(shown(bytes, bytes_max), bytes_max));
-        }
-        if self.admission.artifacts.is_at_reserve() {
-            return Err(no_space(errors::disk_reserve_reached()));
-        }
+        self.check_space(&state, &submit.tenant, images, shown)?;
 
         if submit.keep {
             check_star_in_advance(&state, submit)?;
@@ -45,5 +40,34 @@ impl Intake<'_> {
         }
         self.reserved_text_bytes += submit.text_bytes() as u64;
         Ok(())
+    }
+
+    /// Refuses a tenant for whose results there is no space. The one that has most is refused first.
+    fn check_space(
+        &self,
+        state: &State,
+        tenant: &str,
+        images: Option<CacheUsage>,
+        shown: impl Fn(u64, u64) -> u64,
+    ) -> Result<(), Status> {
+        let cluster = state.free_space();
+        if !cluster.is_minor(tenant) {
+            if let Some(CacheUsage { bytes, bytes_max, is_full: true }) = images {
+                return Err(image_store_full(shown(bytes, bytes_max), bytes_max));
+            }
+            if self.admission.artifacts.is_at_reserve() {
+                return Err(no_space(errors::disk_reserve_reached()));
+            }
+            // A witness has no store of its own.
+            if let Some(bytes_max) = cluster.space.full_store_bytes.filter(|_| images.is_none()) {
+                return Err(image_store_full(bytes_max, bytes_max));
+            }
+        }
+
+        match cluster.space.free_bytes {
+            _ if cluster.admits(tenant) => Ok(()),
+            Some(0) => Err(no_space(errors::disks_full())),
+            _ => Err(no_space(errors::disk_share_reached())),
+        }
     }
 }

@@ -229,6 +229,11 @@ crate::message_catalog! {
     pub(crate) disk_reserve_reached() =
         "this node's disk is nearly full, and the rest is reserved for the log; free some space, \
          or use another node";
+    pub(crate) disks_full() =
+        "no node has disk space for results; free some, or add a node";
+    pub(crate) disk_share_reached() =
+        "the disks are nearly full, and the rest is reserved for tenants that have stored less; \
+         delete some of your jobs, or free some space";
     pub(crate) image_store_full(used_mb, limit_mb) =
         "this node's image store is full ({used_mb} of {limit_mb} MB) and has no archived or \
          expired image to evict; raise jobs.image_store_mb_max, or wait until jobs are archived or \

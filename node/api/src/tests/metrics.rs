@@ -103,6 +103,7 @@ const FAMILIES: &[(&str, &str)] = &[
     ("atelier_engine_cpu_fallback", "gauge"),
     ("atelier_engine_restarts", "counter"),
     ("atelier_engine_state", "gauge"),
+    ("atelier_ephemeral_breakers_open", "gauge"),
     ("atelier_ephemeral_slots_needed", "gauge"),
     ("atelier_ephemeral_workers", "gauge"),
     ("atelier_gpu_memory_total_bytes", "gauge"),

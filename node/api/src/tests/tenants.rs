@@ -4,6 +4,8 @@ use super::*;
 use atelier_auth::Identity;
 use atelier_state::CancelCause;
 use atelier_state::auth::{ApiKey, Role};
+use atelier_state::cluster::ClusterChange;
+use atelier_state::space::Space;
 use futures_util::stream;
 
 /// Returns the context of a caller whose key is named after its role.
@@ -144,4 +146,29 @@ async fn a_confined_caller_counts_only_its_own_jobs() {
         gateway.jobs.watch_job(&bob, &request, WatchUntil::Leaving).await.expect("own");
     let event = events.next().await.expect("an event").expect("no error");
     assert_eq!(event.job.expect("a job").position, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn when_the_disks_are_nearly_full_the_tenant_that_has_most_is_refused_first() {
+    let (world, (ada, bob)) = (world(), tenants());
+    world.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level: 26 })]);
+    world.register(1);
+    let job = submit(&world, &ada).await.parse().expect("an id");
+    let (digest, media_type) = (Digest([7; 32]), "image/png".to_owned());
+    let image = ArtifactRef { digest, bytes: 4_000, media_type, holders: vec![NodeId(1)] };
+    let (token, artifacts) = (world.assign(job, 1), vec![image]);
+    let complete = Complete { job, token, artifacts, finished_ms: 1, warnings: Vec::new() };
+    world.log.apply(&[Command::Complete(complete)]);
+
+    for (free_bytes, expected) in [(2_000, [true, true]), (500, [false, true]), (0, [false, false])]
+    {
+        let space = Space::new(Some(free_bytes), None);
+        world.log.apply(&[Command::ChangeCluster(ClusterChange::ReportSpace(NodeId(1), space))]);
+
+        for (tenant, is_admitted) in [&ada, &bob].into_iter().zip(expected) {
+            let refusal = world.gateway.submissions.submit_job(tenant, cat()).await.err();
+            let expected = (!is_admitted).then_some(Code::ResourceExhausted);
+            assert_eq!(refusal.map(|it| it.code()), expected, "{free_bytes} bytes are free");
+        }
+    }
 }

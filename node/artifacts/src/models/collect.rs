@@ -46,6 +46,38 @@ impl Store {
         }
     }
 
+    /// Frees `bytes` by deleting the least recently used files outside `wanted`. It deletes nothing
+    /// if they are too few.
+    pub(super) async fn evict(self: &Arc<Self>, bytes: u64, wanted: &BTreeSet<Blob>) {
+        if bytes == 0 {
+            return;
+        }
+
+        let describe = |store: &Store, digest| {
+            let size = store.blob_path(digest).symlink_metadata().map_or(0, |it| it.len());
+            (store.age(&store.record_path(digest)), size, digest)
+        };
+        let list = move |store: &Store| {
+            Vec::from_iter(store.digests_in(BLOBS).into_iter().map(|it| describe(store, it)))
+        };
+        let mut files = self.run(list).await;
+        files.retain(|(.., digest)| wanted.iter().all(|blob| blob.digest != *digest));
+        if files.iter().map(|(_, size, _)| size).sum::<u64>() < bytes {
+            return;
+        }
+
+        files.sort_unstable();
+        let mut freed = 0;
+        while freed < bytes
+            && let Some((_, size, digest)) = files.pop()
+        {
+            if let Err(error) = self.locked(digest, move |store| store.delete(digest, true)).await {
+                tracing::warn!(%digest, %error, "cannot delete an unused model file");
+            }
+            freed += size;
+        }
+    }
+
     fn delete(&self, digest: Digest, is_released: bool) -> io::Result<()> {
         let is_released = is_released && !self.uploading().contains(&digest);
         let is_due = |age: Duration| is_released || age >= UNUSED_KEPT;

@@ -47,6 +47,10 @@ enum Failure {
 
 impl Models {
     pub(super) async fn fetch_missing(&self, blobs: BTreeSet<Blob>) -> Result<(), ModelStoreError> {
+        if let Some(cache) = self.cache.get() {
+            cache.evict(self.store.lacking_bytes(blobs.clone()).await, &blobs).await;
+        }
+
         let missing = self.store.prepare(blobs).await?;
         let _tracked = self.progress.track(&missing);
         let mut result = Ok(());

@@ -70,6 +70,12 @@ impl Models {
         models
     }
 
+    /// Lets a fetch that lacks space delete the least recently used files of `cache`, which may be
+    /// this store. All of them must be available at the origin.
+    pub fn take_space_from(&self, cache: &Models) {
+        self.cache.get_or_init(|| cache.store.clone());
+    }
+
     /// Deletes the files that have not been used for a day.
     pub async fn collect_unused(&self) {
         self.store.collect(BTreeSet::new(), Some(BTreeSet::new())).await;

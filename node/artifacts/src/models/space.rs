@@ -13,6 +13,13 @@ const RESERVE_BYTES_MAX: u64 = 1 << 30;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
+/// The bytes of a disk that has too little space.
+struct Shortage {
+    needed: u64,
+    reserve: u64,
+    free: u64,
+}
+
 impl Store {
     /// Marks files as used, and returns the missing ones if the disk has the space for them.
     pub(super) async fn prepare(
@@ -27,26 +34,38 @@ impl Store {
         .await
     }
 
-    fn check_space(&self, missing: &BTreeSet<Blob>) -> Result<(), ModelStoreError> {
+    /// Returns how much more free space the missing ones of some files need.
+    pub(super) async fn lacking_bytes(self: &Arc<Self>, blobs: BTreeSet<Blob>) -> u64 {
+        let missing = self.missing(blobs).await;
+        let shortage = self.run(move |store| store.shortage(&missing)).await.ok().flatten();
+        shortage.map_or(0, |it| it.needed.saturating_add(it.reserve) - it.free)
+    }
+
+    fn shortage(&self, missing: &BTreeSet<Blob>) -> Result<Option<Shortage>, ModelStoreError> {
         let remaining = |blob: &Blob| {
             let partial = self.partial_path(blob.digest).metadata();
             blob.bytes.saturating_sub(partial.map_or(0, |it| it.blocks() * BLOCK_BYTES))
         };
         let needed = missing.iter().map(remaining).fold(0, u64::saturating_add);
         if needed == 0 {
-            return Ok(());
+            return Ok(None);
         }
         self.create_folders().map_err(|error| self.write_error(&error))?;
+
         // Some network file systems report no size.
         let Some(disk) = rustix::fs::statvfs(&self.directory).ok().filter(|it| it.f_blocks > 0)
         else {
-            return Ok(());
+            return Ok(None);
         };
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         let reserve = RESERVE_BYTES_MAX.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10);
-        if needed.saturating_add(reserve) <= free {
+        Ok((needed.saturating_add(reserve) > free).then_some(Shortage { needed, reserve, free }))
+    }
+
+    fn check_space(&self, missing: &BTreeSet<Blob>) -> Result<(), ModelStoreError> {
+        let Some(Shortage { needed, reserve, free }) = self.shortage(missing)? else {
             return Ok(());
-        }
+        };
         Err(disk_error(format!(
             "not enough disk space in {}: {} MB are needed plus a reserve of {} MB, and {} MB are \
              free; free some space, or remove a version with `atelier model remove`",

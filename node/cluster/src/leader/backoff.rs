@@ -6,6 +6,7 @@
 
 use super::Moment;
 use atelier_ports::view::View;
+use atelier_state::State;
 use atelier_state::command::{Command, Release};
 use atelier_state::job::{Job, JobId};
 use atelier_state::limits::RELEASE_JOBS_MAX;
@@ -61,7 +62,7 @@ impl Backoff {
         for (id, retry_at_ms) in view.state.delayed().take(WATCHED_MAX) {
             let since = self.watched.get(&(id, retry_at_ms)).copied().unwrap_or(now);
             watched.insert((id, retry_at_ms), since);
-            let delay = view.state.job(id).map_or(Duration::ZERO, delay_of);
+            let delay = view.state.job(id).map_or(Duration::ZERO, |job| delay_of(&view.state, job));
             if now.saturating_sub(since) > delay {
                 overdue.push(id);
             }
@@ -72,7 +73,10 @@ impl Backoff {
 }
 
 /// How long a job was to wait, by the clock that also said until when.
-fn delay_of(job: &Job) -> Duration {
-    let failed_ms = job.attempts.last().map_or(job.retry_at_ms, |attempt| attempt.failed_ms);
+fn delay_of(state: &State, job: &Job) -> Duration {
+    let failed_ms = match state.setbacks(job.id()).filter(|it| it.cause.is_some()) {
+        Some(deferral) => deferral.failed_ms,
+        None => job.attempts.last().map_or(job.retry_at_ms, |attempt| attempt.failed_ms),
+    };
     Duration::from_millis(job.retry_at_ms.saturating_sub(failed_ms))
 }

@@ -5,7 +5,7 @@
 //! | [`Timekeeper`] | Expire, Fail |
 //! | [`Reaper`] | Revoke |
 //! | [`upgrader`] | RaiseFeatures, the cluster's id |
-//! | [`Sweeper`], [`Expiry`] | RemoveNode |
+//! | [`Sweeper`], [`Expiry`] | RemoveNode, the end of a wait for a worker |
 //! | [`Backoff`] | Release |
 //! | [`Scheduler`] | Assign |
 //! | [`Rollouts`] | ChangeRegistry |

@@ -7,11 +7,10 @@
 //!
 //! An ephemeral worker is never a member, and is left to `expiry`.
 
+use super::awaited::Awaited;
 use atelier_ports::view::View;
 use atelier_state::Author;
-use atelier_state::capacity::{AWAITED_WORKER, WorkerMemory};
 use atelier_state::command::{Command, RemoveNode};
-use atelier_state::fleet::FleetChange;
 use atelier_state::roster::{Node, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,16 +24,12 @@ const NEWCOMER_WAIT: Duration = Duration::from_secs(60 * 60);
 /// The same for an ephemeral learner of 0.2.0, which a node that is not upgraded yet may be adding.
 const EPHEMERAL_WAIT: Duration = Duration::from_secs(30);
 
-/// How long jobs wait for a worker of the size that a restore or a recovery has dropped.
-const AWAITED_WAIT: Duration = Duration::from_secs(60 * 60);
-
 /// The sweeper of one leadership.
 #[derive(Debug, Default)]
 pub(super) struct Sweeper {
     // Since when a node of the roster was seen to be no member; bounded by the roster.
     since: BTreeMap<NodeId, Duration>,
-    // Since when this leader has seen a dropped worker being awaited.
-    awaited_since: Option<Duration>,
+    awaited: Awaited,
 }
 
 impl Sweeper {
@@ -69,12 +64,7 @@ impl Sweeper {
         let due =
             self.since.iter().filter(|(node, since)| now.saturating_sub(**since) > wait(**node));
         let remove = |node| Command::RemoveNode(RemoveNode { node, author: Author::default() });
-        let is_awaited = view.state.fleet().memory.contains_key(&AWAITED_WORKER);
-        self.awaited_since = is_awaited.then(|| self.awaited_since.unwrap_or(now));
-        // Every cluster has a worker of no size, so this report ends the wait.
-        let no_size = || FleetChange::ReportMemory(AWAITED_WORKER, WorkerMemory::default());
-        let is_over = self.awaited_since.is_some_and(|it| now.saturating_sub(it) > AWAITED_WAIT);
-        let end = is_over.then(|| Command::ChangeFleet(no_size()));
+        let end = self.awaited.decide(now, &view.state);
         due.map(|(node, _)| remove(*node)).chain(end).take(ROUND_MAX).collect()
     }
 }
@@ -82,6 +72,8 @@ impl Sweeper {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use atelier_state::capacity::{AWAITED_WORKER, WorkerMemory};
+    use atelier_state::fleet::FleetChange;
     use atelier_state::{AllocateNode, LogIndex, RegisterNode};
 
     #[test]

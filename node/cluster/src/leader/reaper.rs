@@ -24,6 +24,7 @@ use crate::liveness::Liveness;
 use atelier_ports::view::View;
 use atelier_state::blame::Cause;
 use atelier_state::command::{Command, Fail, Revoke};
+use atelier_state::features;
 use atelier_state::job::{Job, JobId};
 use atelier_state::lease::{FencingToken, RevokeReason};
 use atelier_state::roster::NodeId;
@@ -42,8 +43,8 @@ pub struct Reaper {
 
 /// How many lease times a node is shunned.
 const SHUN_LEASES: u32 = 4;
-/// Leases of one job, far more than failed attempts may have taken. When the holder of a further one falls silent, the job is
-/// taken for what ends its workers, and fails for good; whoever retries it has read why.
+/// A job that has lost so many leases fails for good when it loses another: it may be what takes
+/// its workers down. Leases that it was deferred or declined in do not count.
 const LEASES_MANY: u32 = 32;
 /// The same whatever the holder does, for workers that are back before they are missed. No drains come to so many.
 const LEASES_MAX: u32 = 1_000;
@@ -61,13 +62,7 @@ impl Reaper {
             let listed = liveness.confirmed(lease.node, lease.incarnation, key);
             let last = listed.map_or(before, |at| at.max(before));
             confirmed.insert(key, last);
-            let declines = u32::try_from(view.state.declined_count(job)).unwrap_or(u32::MAX);
-            // Every worker of a pool may decline a job once, and none of them has been harmed by it.
-            let counted = |job: &Job| match job.submit.pool() {
-                Some(_) => job.leases.saturating_sub(declines),
-                None => job.leases,
-            };
-            let leases = view.state.job(job).map_or(0, counted);
+            let leases = view.state.job(job).map_or(0, |job| suspect_leases(&view.state, job));
             let is_silent = now.saturating_sub(last) > timeout(&view.state, liveness, lease.node)
                 || liveness.has_left(now, lease.node);
             if leases > LEASES_MAX || (is_silent && leases > LEASES_MANY) {
@@ -95,6 +90,17 @@ impl Reaper {
         });
         self.shunned.keys().copied().collect()
     }
+}
+
+/// Counts the leases in which a job may have taken its worker down, the current one included.
+fn suspect_leases(state: &State, job: &Job) -> u32 {
+    if state.features() >= features::RESILIENCE && !job.submit.is_transient() {
+        return state.setbacks(job.id()).map_or(0, |it| it.lost_leases).saturating_add(1);
+    }
+
+    // Every worker of a pool may decline a job once, and none of them has been harmed by it.
+    let declines = job.submit.pool().map_or(0, |_| state.declined_count(job.id()));
+    job.leases.saturating_sub(u32::try_from(declines).unwrap_or(u32::MAX))
 }
 
 /// Returns how long a node's lease may go unconfirmed.

@@ -18,6 +18,7 @@ use atelier_state::limits::{
     ENDED_BYTES_MAX, FORGET_JOBS_MAX, FORGET_KEYS_MAX, JOBS_KEPT_MAX, NAME_BYTES_MAX,
     SERVED_ENDED_MAX, SERVED_KEPT_MAX,
 };
+use atelier_state::mutants::FeatureBug;
 use atelier_state::purge::{self, Excess};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -31,6 +32,8 @@ const SLICE_KEYS_MAX: usize = 64;
 pub(super) const SLICE_BYTES: usize = SLICE_KEYS_MAX * (2 * NAME_BYTES_MAX + 16);
 /// For how long after its job's end an idempotency key is known, at least.
 const KEY_AGE_MS: u64 = 24 * 60 * 60 * 1_000;
+/// How long the age limit is suspended after a restore, because all jobs of an old backup exceed it.
+const RESTORE_GRACE_MS: u64 = 24 * 60 * 60 * 1_000;
 /// How long a finished request to a served model is kept, unless `retention.age_s` is shorter.
 const SERVED_AGE_S: u64 = 10 * 60;
 /// For how long an ended job is remembered at least, while there are no more than a peer can hold: a client that lost the
@@ -148,6 +151,12 @@ fn forget(jobs: Vec<JobId>) -> Option<Command> {
 }
 
 fn too_old(wall_ms: u64, announced_by: LogIndex, view: &View) -> Vec<JobId> {
+    let restored_ms = view.state.cluster().restored_ms;
+    let is_just_restored = restored_ms > 0 && wall_ms.abs_diff(restored_ms) < RESTORE_GRACE_MS;
+    if is_just_restored && !FeatureBug::RestoredJobsExpire.is_on() {
+        return Vec::new();
+    }
+
     let age_ms = view.state.settings().retention_age_s().saturating_mul(1_000);
     let ended_by = wall_ms.saturating_sub(age_ms);
     // In the order of their ends, so behind the first young one all are young.

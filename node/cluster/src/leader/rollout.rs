@@ -155,7 +155,7 @@ impl Rollouts {
         };
         let seen = self.seen_within(at.now, ABSENCE_MAX).filter(|it| takes_part(state, *it));
         let (new_workers, all): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
-            seen.partition(is_new_worker);
+            without_unfit(state, rollout, seen.collect()).into_iter().partition(is_new_worker);
         let present = self.without_late_workers(at.now, state, rollout, all.clone());
         let (alive, late) = (&liveness.alive(at.now, state) & &present, &all - &present);
         // By the cluster's clock or by this leader's own observation.
@@ -353,10 +353,8 @@ impl Round<'_> {
 
     fn full_disk(&self) -> Option<Rollback> {
         self.alive.iter().find_map(|node| {
-            let fault = self.state.registry().nodes[node].fault.as_ref()?;
-            let (cause, node) = (RollbackCause::DiskFull, Some(*node));
-            (fault.version == self.rollout.plan.to && fault.kind == StorageFaultKind::Disk)
-                .then(|| Rollback { cause, node, detail: fault.detail.clone() })
+            let detail = disk_fault(self.state, self.rollout, *node)?.to_owned();
+            Some(Rollback { cause: RollbackCause::DiskFull, node: Some(*node), detail })
         })
     }
 
@@ -397,6 +395,24 @@ fn majority(state: &State, voters: impl Iterator<Item = NodeId>) -> Option<Versi
     let active = registry.active.and_then(|active| votes.get(&active).copied()).unwrap_or(0);
     let (best, count) = votes.into_iter().max_by_key(|(_, count)| *count)?;
     (count > active).then_some(best)
+}
+
+/// Leaves out the nodes that cannot store the candidate, unless that is all of them. Only a
+/// permanent node, which keeps the cluster's copies, stops a rollout for that; none stops a rollback.
+fn without_unfit(state: &State, rollout: &Rollout, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let is_unfit = |node: NodeId| {
+        let has_veto = !state.is_ephemeral(node) && !rollout.plan.reverts;
+        !has_veto && disk_fault(state, rollout, node).is_some()
+    };
+    let fit = BTreeSet::from_iter(nodes.iter().copied().filter(|node| !is_unfit(*node)));
+    if fit.is_empty() { nodes } else { fit }
+}
+
+/// Returns why a node's disk cannot take the candidate.
+fn disk_fault<'a>(state: &'a State, rollout: &Rollout, node: NodeId) -> Option<&'a str> {
+    let fault = state.registry().nodes[&node].fault.as_ref()?;
+    (fault.version == rollout.plan.to && fault.kind == StorageFaultKind::Disk)
+        .then_some(&fault.detail)
 }
 
 fn takes_part(state: &State, node: NodeId) -> bool {

@@ -9,7 +9,7 @@ use super::health::{Health, Stopwatch};
 use super::meter::{self, Meter};
 use super::overlap::{ADVANCE_WAIT_MAX, Forecast, Turn};
 use super::uploads::{FILES_AT_ONCE, Uploads};
-use super::{Assignment, LeaseLink, Link, Progress, job_error, labels};
+use super::{Assignment, LeaseLink, Link, Progress, labels, verdict};
 use crate::proposer::ProposeFailure;
 use crate::traces::{Attempt, Tracer};
 use atelier_artifacts::KeepError;
@@ -20,11 +20,10 @@ use atelier_engine::port::{
 use atelier_engine::text_to_image::{JobSpec, loras_of, pictures_of};
 use atelier_ports::Clock;
 use atelier_ports::model_store::ModelStore;
-use atelier_state::blame::{Cause, Penalty};
-use atelier_state::command::{Command, Complete, Fail, Revoke};
+use atelier_state::blame::Cause;
+use atelier_state::command::{Command, Complete, Revoke};
 use atelier_state::job::{ArtifactRef, Digest};
 use atelier_state::lease::RevokeReason;
-use atelier_state::mutants::FeatureBug;
 use atelier_state::part::Part;
 use atelier_state::pools::Protocol;
 use atelier_state::reply::{Refusal, Reply};
@@ -47,6 +46,9 @@ const RETRY: Duration = Duration::from_millis(200);
 const BOUNDARY_MAX: Duration = Duration::from_secs(3);
 /// For an engine to come back to work that it has not begun; then another peer may draw it.
 const AWAY_MAX: Duration = Duration::from_secs(3);
+
+/// How long a slot stays empty after its worker has failed a job through its own fault.
+const SICK_REST: Duration = Duration::from_secs(5);
 
 /// For the state to get the defaults of a model that has just been loaded.
 const DEFAULTS_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -95,18 +97,28 @@ pub(super) async fn run(parts: AttemptParts, assignment: Assignment, orders: Ord
     let elapsed_ms = (parts.clock.now() - begun).as_millis();
     match &ended {
         Ended::Answered => tracing::info!(elapsed_ms, "attempt ends"),
-        Ended::Failed(_) => tracing::info!(elapsed_ms, "attempt ends without a result"),
+        Ended::Failed(_) | Ended::Sick(_) => {
+            tracing::info!(elapsed_ms, "attempt ends without a result")
+        }
         Ended::TooLate(refusal) => tracing::info!(%refusal, "answer came too late"),
         Ended::Stopped => tracing::info!("attempt was stopped"),
     }
-    let is_recorded = matches!(ended, Ended::Answered | Ended::Failed(_));
+    let is_recorded = matches!(ended, Ended::Answered | Ended::Failed(_) | Ended::Sick(_));
+    let is_sick = matches!(ended, Ended::Sick(_));
     if let Some(trace) = trace.filter(|_| is_recorded || !orders.taken_back.is_cancelled()) {
         trace.end(match ended {
             Ended::Answered => None,
-            Ended::Failed(error) => Some(error),
+            Ended::Failed(error) | Ended::Sick(error) => Some(error),
             Ended::TooLate(refusal) => Some(format!("the answer came too late: {refusal}")),
             Ended::Stopped => Some("the job was ended".to_owned()),
         });
+    }
+
+    // The leader gives no job to a slot whose attempt is still in the heartbeats.
+    if is_sick {
+        let rest = parts.clock.sleep(SICK_REST);
+        drop(parts);
+        orders.hand_over.run_until_cancelled(rest).await;
     }
 }
 
@@ -115,33 +127,14 @@ enum Ended {
     Answered,
     /// The log has taken that there is no result, and why.
     Failed(String),
+    /// The same, and the next job would probably fail here too.
+    Sick(String),
     TooLate(Refusal),
     Stopped,
 }
 
-fn is_of_pool(job: &Assignment) -> bool {
+pub(super) fn is_of_pool(job: &Assignment) -> bool {
     Protocol::of_kind(&job.kind).is_some()
-}
-
-/// Corrects the cause that an engine has named, with what the job shows.
-fn with_likeliest_cause(parts: &AttemptParts, job: &Assignment, error: WorkError) -> WorkError {
-    // A client's weights can spoil the output of any worker and any version.
-    let has_own_weights = || !loras_of(&job.kind, &job.parameters).is_empty();
-    let has_failed_before = || {
-        let part = parts.link.part(&[]);
-        let is_on_trial = part.consequences(job.job, Cause::Worker).strike == Penalty::Always;
-        !is_on_trial && job.failures > 0
-    };
-    match error.cause {
-        Cause::Capacity if FeatureBug::TooLargeBlamesWorker.is_on() => {
-            error.caused_by(Cause::Worker)
-        }
-        // A pool's job can crash or hang any server.
-        Cause::Worker if is_of_pool(job) || has_own_weights() || has_failed_before() => {
-            error.caused_by(Cause::PresumedRequest)
-        }
-        _ => error,
-    }
 }
 
 async fn work(
@@ -157,7 +150,8 @@ async fn work(
         draw(parts, assignment, orders, &mut checkpointer, teller, trace, &mut consumed).await;
     let drawn = check_model(parts).map_err(WorkError::from).and(drawn);
     parts.clock.settled().await;
-    if drawn.is_ok() {
+    let has_result = drawn.is_ok();
+    if has_result {
         await_defaults(parts, assignment).await;
     }
     let answer = answer_to(parts, assignment, drawn, orders, &mut checkpointer).await;
@@ -170,17 +164,20 @@ async fn work(
         Some(answer) => answer,
         None => return Ended::Stopped,
     };
-    let mut verdict = conclude(parts, answer.clone(), &orders.stop).await;
+    let mut reply = conclude(parts, answer.clone(), &orders.stop).await;
     // An answer that breaks a limit would break it again.
-    if let Some(Reply::Refused(Refusal::Invalid(reason))) = &verdict {
+    if let Some(Reply::Refused(Refusal::Invalid(reason))) = &reply {
         let error = WorkError::from(EngineError::Failed(format!("result was refused: {reason}")));
-        answer = fail(parts, assignment, &error.without_retry());
-        verdict = conclude(parts, answer.clone(), &orders.stop).await;
+        answer = verdict::command(parts, assignment, &error.without_retry());
+        reply = conclude(parts, answer.clone(), &orders.stop).await;
     }
-    match (verdict, answer) {
+    match (reply, answer) {
         (None, _) => Ended::Stopped,
         (Some(Reply::Refused(refusal)), _) => Ended::TooLate(refusal),
         (Some(_), Command::Revoke(_)) => Ended::Failed("the job was handed over".to_owned()),
+        (Some(_), Command::Defer(fail, _)) if has_result || parts.health.is_breaker_open() => {
+            Ended::Sick(fail.error)
+        }
         (Some(_), answer) => {
             answer.failure().map_or(Ended::Answered, |(fail, _)| Ended::Failed(fail.error.clone()))
         }
@@ -251,7 +248,13 @@ async fn draw(
     let engine = parts.engine.ready().borrow().clone();
     let size = meter::size_of(&assignment.kind, &assignment.parameters, &engine);
     *consumed = Some(meter.finish(parts.clock.now(), size));
-    let result = result.map_err(|error| with_likeliest_cause(parts, assignment, error));
+
+    // The probe that may follow needs the engine.
+    drop(drawn);
+    let result = match result {
+        Ok(outputs) => Ok(outputs),
+        Err(error) => Err(verdict::judge(parts, assignment, orders, error).await),
+    };
     parts.health.record_attempt(assignment.job, &result, stopwatch);
     result
 }
@@ -365,16 +368,21 @@ async fn away(parts: &AttemptParts) {
 /// Fetches the pictures that a job begins from.
 ///
 /// # Errors
-/// No reachable node has one. Its holder may be back for the next attempt.
+/// No reachable node has one. The job waits for its holder, unless every node says that it is gone.
 async fn pictures(parts: &AttemptParts, assignment: &Assignment) -> Result<Inputs, WorkError> {
     let missing = |error| match is_of_pool(assignment) {
         true => format!("cannot fetch an input: {error}"),
         false => format!("cannot fetch an input image: {error}"),
     };
     let fetch = |digest: Digest| async move {
-        match parts.leases.fetch_image((assignment.job, assignment.token), digest).await {
-            Ok(bytes) => Ok((digest, bytes)),
-            Err(error) => Err(WorkError::storage(missing(error))),
+        let lease = (assignment.job, assignment.token);
+        let error = match parts.leases.fetch_image(lease, digest).await {
+            Ok(bytes) => return Ok((digest, bytes)),
+            Err(error) => WorkError::storage(missing(error)),
+        };
+        match parts.leases.is_lost(lease, digest).await {
+            true => Err(error.caused_by(Cause::Request)),
+            false => Err(error),
         }
     };
     let digests = pictures_of(&assignment.kind, &assignment.parameters);
@@ -467,7 +475,7 @@ async fn answer_to(
             } else if !error.is_final {
                 checkpointer.settle().await;
             }
-            Some(fail(parts, assignment, &error))
+            Some(verdict::command(parts, assignment, &error))
         }
     }
 }
@@ -494,7 +502,7 @@ fn answer_with(
                 KeepError::TooLarge(_) => EngineError::Refused(error.to_string()).into(),
                 _ => WorkError::storage(error.to_string()),
             };
-            fail(parts, assignment, &error)
+            verdict::command(parts, assignment, &error)
         }
     }
 }
@@ -547,11 +555,4 @@ fn complete(
         finished_ms: parts.clock.wall_ms(),
         warnings,
     })
-}
-
-fn fail(parts: &AttemptParts, assignment: &Assignment, failed: &WorkError) -> Command {
-    let error = job_error::for_tenant(&failed.to_string());
-    let (job, token, finished_ms) = (assignment.job, assignment.token, parts.clock.wall_ms());
-    let fail = Fail { job, token, error, permanent: failed.is_final, finished_ms };
-    parts.leases.failure(fail, failed)
 }

@@ -1,20 +1,23 @@
 //! Measures this worker's health, probes it back into rotation and reports it to the cluster.
 //!
 //! ```text
-//!   attempts, probes ─► Breaker, Speed ─┐
-//!   accepted requests ─► Responses ─────┴─► Monitor (pure) ─► report ─► Link
-//!                                                         └─► probe ──► Engine
+//!   attempts, probes ─► Breaker, Evidence, Speed ─┐
+//!   accepted requests ─► Responses ───────────────┴─► Monitor (pure) ─► report ─► Link
+//!                                                                   └─► probe ──► Engine
 //! ```
 //!
 //! The rules are replicated settings. The measurements belong to this process, so a restart resets
 //! the report. What follows from a report is decided by placement and by the leader.
 
 mod breaker;
+mod evidence;
+mod examination;
 mod monitor;
 mod probe;
 mod responses;
 mod speed;
 
+pub(super) use examination::Fitness;
 pub use responses::AcceptTimes;
 pub(super) use speed::Stopwatch;
 
@@ -30,6 +33,7 @@ use atelier_state::{Command, NodeId, Reply, features};
 use futures_util::StreamExt;
 use monitor::{Monitor, Rules};
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -47,12 +51,19 @@ pub(super) struct Health {
     parts: LinkedParts,
     is_ephemeral: bool,
     monitor: Mutex<Monitor>,
+    probes: AtomicU64,
 }
 
 impl Health {
     pub(super) fn new(node: NodeId, parts: LinkedParts) -> Arc<Health> {
         let is_ephemeral = parts.link.part(&[]).is_ephemeral;
-        Arc::new(Health { node, parts, is_ephemeral, monitor: Mutex::default() })
+        Arc::new(Health {
+            node,
+            parts,
+            is_ephemeral,
+            monitor: Mutex::default(),
+            probes: AtomicU64::new(0),
+        })
     }
 
     /// Reports and probes until it is dropped.
@@ -74,7 +85,10 @@ impl Health {
         let (part, now) = (self.part(), self.parts.clock.now());
         let rules = Rules::of(&part.settings);
         match result {
-            Ok(_) => self.record_success(stopwatch, &rules),
+            Ok(_) => {
+                self.monitor().evidence.job_succeeded();
+                self.record_success(stopwatch, &rules);
+            }
             Err(WorkError { error: EngineError::Stopped | EngineError::Unfit(_), .. }) => {}
             Err(error) => match part.consequences(job, error.cause).breaker {
                 Penalty::Always => self.monitor().breaker.job_failed(now, job, &rules),
@@ -82,6 +96,15 @@ impl Health {
                 _ => {}
             },
         }
+    }
+
+    pub(super) fn is_breaker_open(&self) -> bool {
+        self.monitor().breaker.is_open()
+    }
+
+    /// Returns the work number of a new probe.
+    fn next_probe(&self) -> u64 {
+        probe::FIRST_WORK + 1 + self.probes.fetch_add(1, Ordering::Relaxed)
     }
 
     fn record_success(&self, stopwatch: Stopwatch, rules: &Rules) {
@@ -168,7 +191,6 @@ impl Health {
 
     async fn keep_probing(&self, mut signs: watch::Receiver<Signs>) -> Infallible {
         let Some(engine) = &self.parts.engine else { return std::future::pending().await };
-        let mut work = probe::FIRST_WORK;
         loop {
             self.pause(signs.clone()).await;
             let has_changed = signs.has_changed().unwrap_or(true);
@@ -176,12 +198,11 @@ impl Health {
             if has_changed || !running.is_empty() {
                 self.monitor().was_busy(self.parts.clock.now());
             } else if let Some(info) = self.due_probe(incarnation) {
-                work += 1;
                 // A job does not wait for a probe: dropping it stops it at its next step.
                 tokio::select! {
                     biased;
                     Ok(()) = signs.changed() => self.monitor().was_busy(self.parts.clock.now()),
-                    () = self.probe(engine.as_ref(), &info, work) => {}
+                    () = self.probe(engine.as_ref(), &info) => {}
                     () = self.probing_forbidden() => {}
                 }
             }
@@ -195,16 +216,18 @@ impl Health {
         (may_probe && self.monitor().wants_probe(now, peers, &rules)).then(|| self.engine_info())?
     }
 
-    async fn probe(&self, engine: &dyn Engine, info: &EngineInfo, work: u64) {
-        if info.images.is_none() {
-            // There is no probe to run, so being ready is what closes the breaker.
-            let rules = Rules::of(&self.part().settings);
-            return self.monitor().breaker.succeeded(self.parts.clock.now(), &rules);
-        }
-        let result = probe::run(engine, self.parts.clock.as_ref(), info, work).await;
+    async fn probe(&self, engine: &dyn Engine, info: &EngineInfo) {
+        let result = match info.images {
+            Some(_) => {
+                probe::run(engine, &*self.parts.clock, info, self.next_probe()).await.map(Some)
+            }
+            None => engine.probe().await.map(|()| None),
+        };
+
         let rules = Rules::of(&self.part().settings);
         match result {
-            Ok(stopwatch) => self.record_success(stopwatch, &rules),
+            Ok(Some(stopwatch)) => self.record_success(stopwatch, &rules),
+            Ok(None) => self.monitor().breaker.succeeded(self.parts.clock.now(), &rules),
             Err(EngineError::Stopped | EngineError::Unfit(_)) => {}
             Err(error) => {
                 tracing::warn!(node = %self.node, %error, "health probe failed");

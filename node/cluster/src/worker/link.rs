@@ -93,6 +93,11 @@ pub trait LeaseLink: Send + Sync + 'static {
     /// The cause, if no reachable node provides it.
     fn fetch_image(&self, lease: LeaseKey, digest: Digest) -> BoxFuture<'_, Result<Bytes, String>>;
 
+    /// Whether every node confirms that it does not have an input, so that waiting would not help.
+    fn is_lost(&self, _lease: LeaseKey, _digest: Digest) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
+
     /// Sends a checkpoint to another node, and returns which; `None` if it is lost.
     fn send_checkpoint<'a>(&'a self, checkpoint: &'a Checkpoint) -> BoxFuture<'a, Option<NodeId>>;
 

@@ -1,7 +1,7 @@
 //! A member's implementation of the worker's ports: its own log, proposer and stores.
 
 use super::link::{LeaseKey, LeaseLink, Link, Progress, Signs};
-use super::{AcceptTimes, SupervisorParts, SupervisorSettings, heartbeat};
+use super::{AcceptTimes, SupervisorParts, SupervisorSettings, heartbeat, space};
 use crate::proposer::{ProposeFailure, Proposer};
 use atelier_artifacts::checkpoints::Checkpoint;
 use atelier_artifacts::{Artifacts, KeepError, Kept};
@@ -134,7 +134,15 @@ impl LeaseLink for MemberLeases {
         signs: watch::Receiver<Signs>,
         end: CancellationToken,
     ) -> BoxFuture<'static, ()> {
-        Box::pin(heartbeat::run(self.parts.clone(), self.settings.clone(), signs, end))
+        let heartbeats = heartbeat::run(self.parts.clone(), self.settings.clone(), signs, end);
+        let reports = space::keep_reporting(self.settings.node, self.parts.clone());
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = heartbeats => {}
+                never = reports => match never {},
+            }
+        })
     }
 
     fn failure(&self, fail: Fail, error: &WorkError) -> Command {
@@ -154,6 +162,10 @@ impl LeaseLink for MemberLeases {
         Box::pin(async move {
             self.parts.artifacts.fetch(digest).await.map_err(|error| error.to_string())
         })
+    }
+
+    fn is_lost(&self, _: LeaseKey, digest: Digest) -> BoxFuture<'_, bool> {
+        Box::pin(self.parts.artifacts.is_lost(digest))
     }
 
     fn send_checkpoint<'a>(&'a self, checkpoint: &'a Checkpoint) -> BoxFuture<'a, Option<NodeId>> {

@@ -114,6 +114,9 @@ impl FakeEngine {
                     self.stopped.fetch_add(1, Ordering::SeqCst);
                     return Err(EngineError::Stopped);
                 }
+                if asked.prompt == BAD_PROMPT {
+                    return Err(EngineError::Crashed("the prompt is bad".to_owned()));
+                }
                 if let Some(failure) = self.failure() {
                     return Err(failure);
                 }
@@ -165,6 +168,9 @@ impl Engine for FakeEngine {
         self.state.subscribe()
     }
 }
+
+/// The prompt with which every engine crashes.
+pub const BAD_PROMPT: &str = "a bad prompt";
 
 /// The prompt for which the engine reports [`truncated`].
 pub const LONG_PROMPT: &str = "a long prompt";

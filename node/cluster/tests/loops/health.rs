@@ -3,17 +3,26 @@
 use crate::support::*;
 use atelier_engine::port::EngineError;
 use atelier_ports::blob_store::MemoryShelf;
+use atelier_proto::client::v1::TextToImage;
 use atelier_state::command::RaiseFeatures;
 use atelier_state::regions::WorkerHealth;
+use atelier_state::setbacks::WaitingReason;
 use atelier_state::{Command, JobId, NodeId, Submit, features};
 use std::iter::repeat_n;
+use std::slice;
 use std::sync::Arc;
 use tokio::time::sleep;
 
 /// Starts a leader and one worker for each engine.
 async fn start(engines: &[Arc<FakeEngine>]) -> (Arc<PerfectCluster>, Arc<TestPeer>) {
+    start_at(features::REGIONS, engines).await
+}
+
+async fn start_at(level: u32, engines: &[Arc<FakeEngine>]) -> (Arc<PerfectCluster>, Arc<TestPeer>) {
     let cluster = PerfectCluster::new(Leads::Everyone);
-    cluster.apply(Command::RaiseFeatures(RaiseFeatures { level: features::REGIONS }));
+    cluster.apply(Command::RaiseFeatures(RaiseFeatures { level }));
+    // A voter that is never heard from keeps the leader from raising the level.
+    cluster.log(9);
     let first = TestPeer::new(cluster.log(1));
     first.lead();
     first.work(Some(engines[0].clone()));
@@ -70,6 +79,48 @@ async fn jobs_that_fail_everywhere_count_only_where_they_fail_first() {
         assert_eq!([1, 2].map(|node| health(&cluster, node).breaker_open), [job == 5, false]);
     }
     assert!(engines[1].begun() >= 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_worker_fails_no_job_while_it_fails_its_probes() {
+    for error in [EngineError::Failed, EngineError::Crashed] {
+        let engine = FakeEngine::failing(repeat_n(error("no device".to_owned()), 10_000));
+        let (cluster, _first) = start_at(features::RESILIENCE, slice::from_ref(&engine)).await;
+        for job in 1..=50 {
+            cluster.apply(Command::Submit(Submit { attempts_max: 1, ..submit(job) }));
+        }
+
+        sleep(ms(120_000)).await;
+        let state = cluster.state();
+        assert!(state.jobs().all(|(_, job)| !job.phase.is_terminal()));
+        assert!(health(&cluster, 1).breaker_open);
+        assert!(engine.begun() < 120, "it is slowed down, and began {} times", engine.begun());
+        let (_, waiting) = state.queued().next().unwrap();
+        assert_eq!(state.waiting_reason(waiting), Some(WaitingReason::UnhealthyWorker));
+
+        engine.failures.lock().unwrap().clear();
+        for job in 1..=50 {
+            assert_eq!(cluster.phase(JobId(job), "succeeded").await.attempts, []);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_jobs_fail_within_their_attempts_and_take_no_worker_out_of_service() {
+    let engines = [(); 2].map(|()| FakeEngine::new(4, ms(100)));
+    let (cluster, _first) = start_at(features::RESILIENCE, &engines).await;
+    let bad = spec(TextToImage { prompt: BAD_PROMPT.to_owned(), ..TextToImage::default() });
+    for job in 1..=20 {
+        let parameters = bad.encode();
+        cluster.apply(Command::Submit(Submit { attempts_max: 3, parameters, ..submit(job) }));
+    }
+
+    for job in 1..=20 {
+        let job = cluster.phase(JobId(job), "failed").await;
+        assert_eq!((job.leases, job.attempts.len()), (3, 3));
+        assert_eq!([1, 2].map(|node| health(&cluster, node).breaker_open), [false; 2]);
+    }
+    generate(&cluster, 21).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -135,6 +135,24 @@ async fn a_catalog_is_reported_when_it_changes_and_is_in_the_inventory() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_catalog_in_which_only_a_default_changes_is_not_reported_again() {
+    let pool = Pool::at(features::RESILIENCE);
+    pool.peer.lead();
+    let (engine, _worker) = pool.join(1).await;
+    let catalog = |seed: u32| {
+        let inputs = format!(r#"{{"required": {{"seed": ["INT", {{"default": {seed}}}]}}}}"#);
+        Bytes::from(format!(r#"{{"object_info": {{"Noise": {{"input": {inputs}}}}}}}"#))
+    };
+
+    for seed in 1..=3 {
+        engine.catalog.send_replace(catalog(seed));
+        sleep(ms(5_000)).await;
+    }
+    let state = pool.cluster.state();
+    assert_eq!(state.pool(POOL).unwrap().distinct_catalogs(), [digest_of(&catalog(1)).await]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn below_the_level_of_pools_a_worker_has_no_slots() {
     let pool = Pool::at(features::WORKER_CLIENTS);
     let _worker = pool.join(1).await;

@@ -173,16 +173,13 @@ fn errors(job: &Job) -> Vec<&str> {
 #[tokio::test(start_paused = true)]
 async fn a_crash_is_a_failed_attempt_and_the_third_is_the_last() {
     let lone = lone();
-    let crash = |n: u32| EngineError::Crashed(format!("fault {n}"));
-    let engine = FakeEngine::failing([crash(1), crash(2), crash(3)]);
+    let engine = FakeEngine::new(4, ms(100));
     let _worker = lone.peer.work(Some(engine.clone()));
-    lone.submit().await;
+    let bad = spec(TextToImage { prompt: BAD_PROMPT.to_owned(), ..TextToImage::default() });
+    lone.cluster.apply(Command::Submit(Submit { parameters: bad.encode(), ..submit(JOB.0) }));
     let job = lone.cluster.phase(JOB, "failed").await;
-    assert_eq!(
-        errors(&job),
-        ["engine crashed: fault 1", "engine crashed: fault 2", "engine crashed: fault 3"]
-    );
-    assert_eq!((engine.begun(), job.leases), (3, 3));
+    assert_eq!(errors(&job), ["engine crashed: the prompt is bad"; 3]);
+    assert_eq!((engine.begun(), job.leases), (5, 3), "the last two were followed by a probe");
 }
 
 #[tokio::test(start_paused = true)]

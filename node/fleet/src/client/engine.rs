@@ -7,6 +7,7 @@ use atelier_cluster::worker::Link;
 use atelier_engine::port::EngineState;
 use atelier_proto::peer::v1::WorkerStatus;
 use atelier_state::part::Part;
+use atelier_state::registry::{StorageFault, StorageFaultKind};
 use std::future::pending;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -51,9 +52,11 @@ impl Unfitness {
 pub(super) async fn watch(remote: &Remote, is_repairing: impl Fn() -> bool) -> WorkerEnd {
     let Some(engine) = &remote.engine else { return pending().await };
     let (mut ready, mut before, mut unfitness) = (engine.ready(), Vec::new(), Unfitness::default());
+    let mut parts = remote.part.subscribe();
     loop {
         ready.mark_unchanged();
-        let (engines, part) = (engine.engines(), remote.part.borrow().clone());
+        let part = parts.borrow_and_update().clone();
+        let engines = engines_of(remote);
         remote.restarts.fetch_add(restarts(&before, &engines, &part), Ordering::Relaxed);
         let unfit = |engines: &[EngineState]| engines.iter().filter_map(error_of).count();
         if unfit(&engines) > unfit(&before) {
@@ -71,10 +74,26 @@ pub(super) async fn watch(remote: &Remote, is_repairing: impl Fn() -> bool) -> W
         tokio::select! {
             biased;
             Ok(()) = ready.changed() => {}
+            Ok(()) = parts.changed() => {}
             () = remote.clock.sleep(POLL), if error_of_all(&engines).is_some() => {}
             else => return pending().await,
         }
         before = engines;
+    }
+}
+
+/// Returns the states of the engines. None can work if the disk cannot take the model that it needs.
+fn engines_of(remote: &Remote) -> Vec<EngineState> {
+    let engines = remote.engine.as_ref().map(|engine| engine.engines()).unwrap_or_default();
+
+    let part = remote.part.borrow();
+    let fault = part.registry.nodes.get(&remote.node).and_then(|report| report.fault.as_ref());
+    let is_needed = |fault: &&StorageFault| {
+        fault.kind == StorageFaultKind::Disk && Some(fault.version) == part.target
+    };
+    match fault.filter(is_needed) {
+        Some(fault) => vec![EngineState::Unfit(fault.detail.clone()); engines.len()],
+        None => engines,
     }
 }
 
@@ -90,7 +109,7 @@ pub(super) fn restarts(before: &[EngineState], now: &[EngineState], part: &Part)
 }
 
 pub(super) fn status(remote: &Remote) -> WorkerStatus {
-    let engines = remote.engine.as_ref().map(|engine| engine.engines()).unwrap_or_default();
+    let engines = engines_of(remote);
     let errors: Vec<&str> = engines.iter().filter_map(error_of).collect();
     let engine = match engines.len() {
         0 => 0,

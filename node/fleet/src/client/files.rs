@@ -48,6 +48,9 @@ impl Stores {
                     Models::with_origin(directory, configured.clone(), clock, remote.clone())
                 };
                 let (jobs, versions) = (open(store.join(JOB_FOLDER)), open(store));
+                jobs.take_space_from(&jobs);
+                versions.take_space_from(&jobs);
+
                 let job_folder = Some(jobs.clone());
                 Stores { of_versions: Some(versions), of_jobs: Some(jobs), job_folder }
             }

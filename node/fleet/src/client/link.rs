@@ -18,9 +18,9 @@ use atelier_state::pools::PoolChange;
 use atelier_state::registry::{RegistryChange, RolloutStep};
 use atelier_state::{Command, Digest, Fail, JobId, LogIndex, NodeId, Reply};
 use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryFutureExt};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,7 +144,12 @@ impl LeaseLink for Remote {
     }
 
     fn fetch_image(&self, lease: LeaseKey, digest: Digest) -> BoxFuture<'_, Result<Bytes, String>> {
-        Box::pin(self.get_image(lease, digest))
+        Box::pin(self.get_image(lease, digest).map_err(|status| status.message().to_owned()))
+    }
+
+    fn is_lost(&self, lease: LeaseKey, digest: Digest) -> BoxFuture<'_, bool> {
+        let image = self.get_image(lease, digest);
+        Box::pin(async { image.await.is_err_and(|status| status.code() == Code::NotFound) })
     }
 
     fn send_checkpoint<'a>(&'a self, checkpoint: &'a Checkpoint) -> BoxFuture<'a, Option<NodeId>> {

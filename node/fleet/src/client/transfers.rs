@@ -71,11 +71,10 @@ impl Remote {
         Ok(Kept { digest, holders })
     }
 
-    pub(super) async fn get_image(&self, lease: LeaseKey, digest: Digest) -> Result<Bytes, String> {
+    pub(super) async fn get_image(&self, lease: LeaseKey, digest: Digest) -> Result<Bytes, Status> {
         // Its length is not known beforehand, and most are far below the limit.
         let call = Call::transfer(Purpose::Artifact, ARTIFACT_BYTES_MAX as u64 / 8, GET_TRIES);
-        let image = self.call(call, |client| download(client, lease, digest)).await;
-        image.map_err(|status| status.message().to_owned())
+        self.call(call, |client| download(client, lease, digest)).await
     }
 
     /// Gives way to the upload of any image, which a slow uplink would otherwise have to share.

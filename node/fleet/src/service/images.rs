@@ -81,9 +81,10 @@ impl Service {
         self.parts.artifacts.fetch(digest).await.map_err(|error| match error {
             FetchError::Archive { .. } => {
                 tracing::warn!(%worker, %error, "cannot fetch an image for a worker");
-                Status::not_found(format!("cannot read the archived image {digest}"))
+                Status::failed_precondition(format!("cannot read the archived image {digest}"))
             }
-            _ => Status::not_found(error.to_string()),
+            FetchError::Unavailable { .. } => Status::failed_precondition(error.to_string()),
+            FetchError::NotFound(_) => Status::not_found(error.to_string()),
         })
     }
 }

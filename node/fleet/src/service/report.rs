@@ -152,7 +152,7 @@ impl Review<'_> {
                 self.correct(inner)?;
             }
             Command::Complete(complete) => self.correct_result(complete)?,
-            Command::EndAttempt(fail, _) | Command::TooLarge(fail, _) => {
+            Command::EndAttempt(fail, _) | Command::TooLarge(fail, _) | Command::Defer(fail, _) => {
                 fail.error = sanitize::text(&fail.error, ERROR_BYTES_MAX);
                 fail.finished_ms = self.now_ms;
             }

@@ -118,7 +118,8 @@ message_catalog! {
         "several times slower than the others of its class; it gets jobs only when they are busy";
     pub fix_worker_unresponsive() = "start the node, or repair its network; it returns by itself";
     pub fix_worker_breaker_open() =
-        "its log shows why its attempts failed; it returns when its probe images succeed";
+        "its log, and `atelier job show` for a waiting job, say why its attempts fail; it returns \
+         when its probes succeed";
     pub fix_worker_responds_slowly() =
         "check its disk, its CPU load and its network to the leader; it returns by itself";
     pub fix_worker_slow() = "check its GPU for throttling and for other processes";

@@ -217,7 +217,10 @@ fn sampling(event: &wire::JobEvent) -> (u32, u32) {
 fn words(event: &wire::JobEvent) -> Value {
     let Some(job) = &event.job else { return Value::Null };
     match job.phase() {
-        wire::Phase::Queued => json!(format!("queued, position {}", job.position)),
+        wire::Phase::Queued => json!(match job.waiting_reason.as_str() {
+            "" => format!("queued, position {}", job.position),
+            reason => format!("queued, position {} ({})", job.position, reason.replace('_', " ")),
+        }),
         wire::Phase::Leased => json!(format!("on node {}", job.node)),
         _ => Value::Null,
     }

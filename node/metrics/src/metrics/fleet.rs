@@ -41,4 +41,11 @@ pub(super) fn report(
         "Ephemeral workers that are drained or out of rotation",
         scaling.unusable_workers,
     );
+
+    let workers = state.fleet().ephemeral.keys();
+    scrape.gauge(
+        "ephemeral_breakers_open",
+        "Ephemeral workers of any queue or pool whose circuit breaker is open",
+        workers.filter(|id| state.regions().worker(**id).breaker_open).count(),
+    );
 }

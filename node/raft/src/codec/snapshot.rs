@@ -18,6 +18,7 @@ use atelier_codec::records::{
 };
 use atelier_codec::regions::{regions_from_proto, regions_to_proto};
 use atelier_codec::registry::{registry_from_proto, registry_to_proto};
+use atelier_codec::setbacks::{setbacks_from_proto, setbacks_to_proto};
 use atelier_codec::webhooks::{webhook_from_proto, webhook_to_proto};
 use atelier_codec::{DecodeError, array, check_format, parse};
 use atelier_proto::client::v1::Phase as PhaseNumber;
@@ -232,6 +233,7 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         offers: snapshot.offers.iter().map(|job| job_bytes(*job)).collect(),
         served: snapshot.served.iter().map(queue_to_proto).collect(),
         ages: snapshot.ages.iter().map(ages_to_proto).collect(),
+        setbacks: snapshot.setbacks.iter().map(setbacks_to_proto).collect(),
         trail: snapshot.trail.iter().map(act_to_proto).collect(),
         cluster: (snapshot.features >= features::CLUSTER_ID)
             .then(|| cluster_to_proto(&snapshot.cluster)),
@@ -270,6 +272,7 @@ fn state_from_proto(
     state.settings_history = decode_all(snapshot.settings_history, version_from_proto)?;
     state.served = decode_all(snapshot.served, queue_from_proto)?;
     state.ages = decode_all(snapshot.ages, ages_from_proto)?.into_iter().collect();
+    state.setbacks = decode_all(snapshot.setbacks, setbacks_from_proto)?.into_iter().collect();
     state.marked = LogIndex(snapshot.marked);
     state.trail = snapshot.trail.into_iter().map(act_from_proto).collect();
     state.auth = Arc::new(auth_from_proto(snapshot.auth.unwrap_or_default())?);

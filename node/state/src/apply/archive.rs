@@ -4,8 +4,10 @@ use crate::archive::Archive;
 use crate::command::{Forget, SetArchive, Submit};
 use crate::features;
 use crate::job::{Job, JobId, Phase};
+use crate::limits::TENANTS_MAX;
 use crate::mutants::FeatureBug;
 use crate::reply::{LogIndex, Refusal, Reply};
+use crate::space::is_below_share;
 use crate::state::State;
 
 impl State {
@@ -87,6 +89,18 @@ impl State {
             return exceeded.map_or(Ok(()), |it| Err(Refusal::StarsFull(it, self.star_limit(it))));
         }
         let limit = self.settings.archive_backlog_max();
-        if self.backlog.len() >= limit { Err(Refusal::ArchiveFull(limit as u64)) } else { Ok(()) }
+        if self.backlog.len() < limit || self.has_minor_backlog(&submit.tenant) {
+            return Ok(());
+        }
+        Err(Refusal::ArchiveFull(limit as u64))
+    }
+
+    /// Whether other tenants have filled the archive's backlog, so that they are refused first.
+    fn has_minor_backlog(&self, tenant: &str) -> bool {
+        let tenants = &self.stars.tenants;
+        let own = tenants.get(tenant).map_or(0, |it| it.jobs);
+        self.is_resilient()
+            && tenants.len() < TENANTS_MAX
+            && is_below_share(own, self.settings.archive_backlog_max() as u64, tenants.len())
     }
 }

@@ -1,8 +1,9 @@
-//! Sets the cluster's id, and records the nodes' storage.
+//! Sets the cluster's id, and records the nodes' storage and space.
 
 use crate::cluster::ClusterChange;
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::NodeId;
+use crate::space::Space;
 use crate::state::State;
 use std::sync::Arc;
 
@@ -19,6 +20,11 @@ impl State {
                 cluster.id = *id;
                 cluster.upgraded_at = if *is_upgraded { index } else { LogIndex(0) };
             }
+            ClusterChange::Restore(at_ms) => Arc::make_mut(&mut self.cluster).restored_ms = *at_ms,
+            ClusterChange::ReportSpace(node, space) => {
+                self.node(*node).ok_or(Refusal::UnknownNode)?;
+                self.record_space(*node, *space);
+            }
             ClusterChange::ReportStorage(node, None) => self.remove_node_storage(*node),
             ClusterChange::ReportStorage(node, Some(report)) => {
                 self.node(*node).ok_or(Refusal::UnknownNode)?;
@@ -26,6 +32,16 @@ impl State {
             }
         }
         Ok(Reply::Done)
+    }
+
+    pub(super) fn record_space(&mut self, node: NodeId, space: Space) {
+        let free_bytes = space.free_bytes.map(|it| it.saturating_add(self.results.total));
+        let reports = &mut Arc::make_mut(&mut self.cluster).space;
+        if space == Space::default() {
+            reports.remove(&node);
+        } else {
+            reports.insert(node, Space { free_bytes, ..space });
+        }
     }
 
     pub(super) fn remove_node_storage(&mut self, node: NodeId) {

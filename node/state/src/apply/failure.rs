@@ -9,8 +9,14 @@ use crate::lease::{FencingToken, Lease};
 use crate::limits::WORKERS_MAX;
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::NodeId;
+use crate::setbacks;
 use crate::state::State;
 use std::collections::BTreeSet;
+
+/// A deferred job's backoff stops doubling at this round, so that the job starts soon after a repair.
+const DEFERRAL_ROUNDS_MAX: u32 = 5;
+/// Its least backoff, whatever the settings: nothing else limits how often it is tried.
+const DEFERRAL_MS_MIN: u64 = 250;
 
 impl State {
     /// `missing_bytes` is the memory that the job lacked, or 0 if that is not known.
@@ -44,6 +50,7 @@ impl State {
             nodes.extend(self.as_small_as(lease.node, missing_bytes).filter(|_| is_image));
             if self.may_run_elsewhere(job, &nodes) {
                 self.requeue_without(fail.job, nodes);
+                self.note_setback(fail, cause);
                 self.undo_service(fail.job);
                 // It must return to the candidate, or it would hold up the rollout until its deadline.
                 if self.fits_no_stable_worker(fail.job) {
@@ -66,6 +73,48 @@ impl State {
             self.count_attempt(index, fail, failed, fail.permanent || declines);
         }
         Ok(Reply::Done)
+    }
+
+    /// Returns a job to the queue with a backoff, and counts no attempt.
+    pub(super) fn defer(&mut self, fail: &Fail, cause: Cause) -> Result<Reply, Refusal> {
+        let job = self.job_of_token(fail.job, fail.token)?;
+        if job.submit.is_transient() {
+            let text = "job: expected one that can wait, got a request to a served model";
+            return Err(Refusal::Invalid(text.to_owned()));
+        }
+        let Some(worker) = job.lease().map(|lease| lease.node) else {
+            return repeat_or_over(job, job.phase == Phase::Queued);
+        };
+
+        self.note_setback(fail, cause);
+        let setbacks = self.setbacks.get_mut(&fail.job).expect("it was just noted");
+        setbacks.deferrals = setbacks.deferrals.saturating_add(1);
+        setbacks.workers.retain(|node| self.nodes.contains_key(node));
+        setbacks.workers.insert(worker);
+
+        let round = setbacks.deferrals.min(DEFERRAL_ROUNDS_MAX);
+        let delay_ms = self.backoff_ms(fail.job, round).max(DEFERRAL_MS_MIN);
+        self.change(fail.job, |job| {
+            job.phase = Phase::Queued;
+            job.retry_at_ms = fail.finished_ms.saturating_add(delay_ms);
+        });
+        Ok(Reply::Done)
+    }
+
+    /// Returns a job to the queue whose worker has not given it back.
+    pub(super) fn lose_lease(&mut self, job: JobId) {
+        self.change(job, |job| job.phase = Phase::Queued);
+        if let Some(setbacks) = self.setbacks_mut(job) {
+            setbacks.lost_leases = setbacks.lost_leases.saturating_add(1);
+        }
+    }
+
+    fn note_setback(&mut self, fail: &Fail, cause: Cause) {
+        let Some(setbacks) = self.setbacks_mut(fail.job) else { return };
+        let error = &fail.error[..fail.error.floor_char_boundary(setbacks::ERROR_BYTES_MAX)];
+        setbacks.cause = Some(cause);
+        setbacks.error = error.to_owned();
+        setbacks.failed_ms = fail.finished_ms;
     }
 
     /// Declines the worker of a request, for the node that holds the client's connection.
@@ -105,7 +154,7 @@ impl State {
     fn declined_with(&self, job: JobId, node: NodeId) -> BTreeSet<NodeId> {
         let earlier = self.declined.get(&job).into_iter().flatten().copied();
         let exists = |node: &NodeId| *node == AWAITED_WORKER || self.nodes.contains_key(node);
-        // The reaper subtracts a pool's declines from the leases, those of departed workers too.
+        // A pool's job does not wait for a departed worker that has declined it.
         let keeps_all =
             self.indexed(&job).submit.pool().is_some() && self.declined_count(job) < WORKERS_MAX;
         earlier.filter(|node| keeps_all || exists(node)).chain([node]).collect()
@@ -115,7 +164,7 @@ impl State {
         // The end of a request's lease clears its set.
         self.change(job, |job| job.phase = Phase::Queued);
         self.declined.insert(job, nodes);
-        if self.has_ages() {
+        if self.is_resilient() {
             self.undo_ageing(job);
         }
     }
@@ -147,6 +196,10 @@ impl State {
         assert!(attempts <= job.submit.attempts_max);
         let is_last = is_final || attempts == job.submit.attempts_max;
         let delay_ms = if self.has_level_2() { self.backoff_ms(fail.job, attempts) } else { 0 };
+        if let Some(setbacks) = self.setbacks.get_mut(&fail.job) {
+            setbacks.cause = None;
+            setbacks.error.clear();
+        }
         self.change(fail.job, |job| {
             job.attempts.push(failed);
             if is_last {

@@ -2,12 +2,13 @@
 
 use crate::command::{AllocateNode, RegisterNode, RemoveNode, SetNode};
 use crate::features;
-use crate::job::{JobId, Phase};
+use crate::job::JobId;
 use crate::limits;
-use crate::mutants::{self, Mutant};
+use crate::mutants::{self, FeatureBug, Mutant};
 use crate::pools::PoolRefusal;
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::{Node, NodeId};
+use crate::space::Space;
 use crate::state::State;
 use crate::trail::{Author, TrailRecord};
 use std::sync::Arc;
@@ -106,17 +107,26 @@ impl State {
             return Err(Refusal::UnknownNode);
         }
         let is_ephemeral = self.is_ephemeral(remove.node);
-        self.drop_node(remove.node);
+        // An operator who removes a worker says that it will not return.
+        let has_left_by_itself = remove.author == Author::default();
+        self.drop_node(remove.node, has_left_by_itself);
+
         // Workers that come and go by themselves would push the operators' actions out of the log.
-        if self.has_level_2() && !(is_ephemeral && remove.author == Author::default()) {
+        if self.has_level_2() && !(is_ephemeral && has_left_by_itself) {
             let act = format!("remove node {}", remove.node);
             self.note_act(TrailRecord { index, act, author: remove.author.clone() });
         }
         Ok(Reply::Done)
     }
 
-    /// Removes every record of a node, and returns its jobs to the queue.
-    pub(super) fn drop_node(&mut self, node: NodeId) {
+    /// Removes every record of a node, and returns its jobs to the queue. If it `may_return`, the jobs
+    /// that only it could run wait for it.
+    pub(super) fn drop_node(&mut self, node: NodeId, may_return: bool) {
+        if may_return && self.is_resilient() && !FeatureBug::DepartedWorkerForgotten.is_on() {
+            self.await_in_pool(node);
+            self.await_memory_of(node);
+        }
+
         self.revoke_leases_of(node);
         self.unindex_speed(node);
         self.leave_pool(node);
@@ -125,6 +135,7 @@ impl State {
         self.remove_node_models(node);
         self.remove_node_health(node);
         self.remove_node_storage(node);
+        self.record_space(node, Space::default());
         if self.is_ephemeral(node) || self.fleet.memory.contains_key(&node) {
             let fleet = Arc::make_mut(&mut self.fleet);
             fleet.memory.remove(&node);
@@ -157,7 +168,7 @@ impl State {
         let jobs: Vec<JobId> = self.leases_of(node).map(|(job, _)| job).collect();
         assert!(jobs.len() <= limits::SLOTS_MAX as usize);
         for job in jobs {
-            self.change(job, |job| job.phase = Phase::Queued);
+            self.lose_lease(job);
         }
         assert_eq!(self.leased_count_of(node), 0);
     }

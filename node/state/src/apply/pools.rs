@@ -1,16 +1,19 @@
-//! Creates and removes pools, and registers their workers.
+//! Creates and removes pools, registers their workers, and remembers those that have left.
 
 use crate::command::RegisterNode;
 use crate::job::{Digest, JobId};
 use crate::limits::POOLS_MAX;
-use crate::pools::{Pool, PoolChange, PoolRefusal, Protocol};
+use crate::pools::{AWAITED_MAX, Pool, PoolChange, PoolRefusal, Protocol};
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::NodeId;
 use crate::state::State;
-use crate::trail::TrailRecord;
+use crate::trail::{Author, TrailRecord};
+use std::sync::Arc;
 
 /// A new job has one part in so many of a pool's mean engine time.
 const MEAN_PARTS: u64 = 8;
+/// The names by which requests select the built-in model.
+const FAMILIES: [&str; 2] = ["z-image-turbo", "z-image"];
 
 impl State {
     pub(super) fn change_pools(
@@ -36,10 +39,21 @@ impl State {
             }
             PoolChange::Remove(..) => {}
             PoolChange::Register(register, protocol) => {
-                self.register_in_pool(register, *protocol)?
+                self.register_in_pool(index, register, *protocol)?
             }
             PoolChange::ReportCatalog(node, catalog) => {
                 self.record_catalog(*node, catalog.digest)?
+            }
+            PoolChange::ReportContents(node, contents) => {
+                let name = self.pool_name_of(*node)?;
+                self.pools[&name].contents.insert(*node, *contents);
+                self.stop_awaiting_like(*node, &name);
+            }
+            PoolChange::StopAwaiting(node) => {
+                let awaiting = self.pools.iter().find(|(_, pool)| pool.awaited.contains_key(node));
+                if let Some(name) = awaiting.map(|(name, _)| Arc::clone(name)) {
+                    self.pools[&name].awaited.remove(node);
+                }
             }
         }
         Ok(Reply::Done)
@@ -68,31 +82,94 @@ impl State {
 
     fn register_in_pool(
         &mut self,
+        index: LogIndex,
         register: &RegisterNode,
         protocol: Protocol,
     ) -> Result<(), Refusal> {
+        let node = register.node;
         let name = register.serves.clone().expect("it was validated");
-        let is_new = self.is_new_pool(&name, protocol, Some(register.node))?;
+        let is_new = self.is_new_pool(&name, protocol, Some(node))?;
+        if is_new && self.is_resilient() && !self.may_create_pool(node, &name) {
+            return Err(PoolRefusal::BuiltInName.into());
+        }
+
         self.record_node(register)?;
         if is_new {
-            self.pools.insert(name, Pool::new(protocol));
+            self.pools.insert(Arc::clone(&name), Pool::new(protocol));
             self.settle_reference_models();
         }
+        if is_new && self.is_resilient() {
+            let key = self.worker_key(node).and_then(|key| self.fleet.keys.get(&key));
+            let who = key.map_or_else(String::new, |key| key.name.clone());
+            let act = format!("add pool {name} with protocol {protocol} for node {node}");
+            self.note_act(TrailRecord { index, act, author: Author { who, ..Author::default() } });
+        }
+        self.stop_awaiting_like(node, &name);
         Ok(())
     }
 
-    fn record_catalog(&mut self, node: NodeId, digest: Digest) -> Result<(), Refusal> {
+    /// A pool gets the requests for its name. So the built-in model's name needs an administrator's
+    /// word: the cluster token, or a key for that pool.
+    fn may_create_pool(&self, node: NodeId, name: &str) -> bool {
+        let is_family = FAMILIES.iter().any(|family| family.eq_ignore_ascii_case(name));
+        let is_built_in = is_family || self.registry.find(name).is_some();
+        !is_built_in || self.worker_key(node).is_none() || self.worker_key_pool(node) == Some(name)
+    }
+
+    fn pool_name_of(&self, node: NodeId) -> Result<Arc<str>, Refusal> {
         let name = self.pool_of(self.node(node).ok_or(Refusal::UnknownNode)?);
-        let name = name.ok_or(PoolRefusal::Unknown)?.to_owned();
-        let catalogs = &self.pools[name.as_str()].catalogs;
+        Ok(name.ok_or(PoolRefusal::Unknown)?.into())
+    }
+
+    /// Returns a digest that is equal for the workers of a pool that can run the same jobs; `None`
+    /// for one that has never been ready.
+    fn contents_of(&self, node: NodeId, pool: &Pool) -> Option<Digest> {
+        let model = &self.node(node)?.model;
+        let of_model =
+            || (!model.is_empty()).then(|| Digest(blake3::hash(model.as_bytes()).into()));
+        pool.contents.get(&node).or(pool.catalogs.get(&node)).copied().or_else(of_model)
+    }
+
+    /// Lets jobs wait for a worker that is about to leave, unless its pool has another like it.
+    pub(super) fn await_in_pool(&mut self, node: NodeId) {
+        let Ok(name) = self.pool_name_of(node) else { return };
+        let pool = &self.pools[&name];
+        let Some(contents) = self.contents_of(node, pool) else { return };
+
+        let is_like = |id: NodeId| id != node && self.contents_of(id, pool) == Some(contents);
+        if self.nodes_of(Some(&name)).any(|(id, _)| is_like(id)) {
+            return;
+        }
+
+        let awaited = &mut self.pools[&name].awaited;
+        if awaited.len() == AWAITED_MAX {
+            *awaited = awaited.without_min().1;
+        }
+        awaited.insert(node, contents);
+    }
+
+    /// Ends the wait for the departed workers that a present one replaces.
+    fn stop_awaiting_like(&mut self, node: NodeId, name: &str) {
+        let pool = &self.pools[name];
+        let contents = self.contents_of(node, pool);
+        let replaced =
+            pool.awaited.iter().filter(|(id, it)| **id == node || Some(**it) == contents);
+        for id in Vec::from_iter(replaced.map(|(id, _)| *id)) {
+            self.pools[name].awaited.remove(&id);
+        }
+    }
+
+    fn record_catalog(&mut self, node: NodeId, digest: Digest) -> Result<(), Refusal> {
+        let name = self.pool_name_of(node)?;
+        let catalogs = &self.pools[&name].catalogs;
         if catalogs.get(&node) == Some(&digest) {
             return Ok(());
         }
         // Only a pool's sole catalog can have outlived its worker.
         let has_left =
-            |id: &NodeId| self.node(*id).is_none_or(|it| self.pool_of(it) != Some(&name));
+            |id: &NodeId| self.node(*id).is_none_or(|it| self.pool_of(it) != Some(&*name));
         let is_outdated = catalogs.keys().next().is_some_and(has_left);
-        let catalogs = &mut self.pools[name.as_str()].catalogs;
+        let catalogs = &mut self.pools[&name].catalogs;
         if is_outdated {
             catalogs.clear();
         }
@@ -104,9 +181,9 @@ impl State {
     /// Drops the catalog of a node that is about to leave its pool, unless it is the last one.
     pub(super) fn leave_pool(&mut self, node: NodeId) {
         let name = self.nodes.get(&node).and_then(|node| node.serves.as_deref());
-        if let Some(pool) = name.and_then(|name| self.pools.get_mut(name))
-            && pool.catalogs.len() > 1
-        {
+        let Some(pool) = name.and_then(|name| self.pools.get_mut(name)) else { return };
+        pool.contents.remove(&node);
+        if pool.catalogs.len() > 1 {
             pool.catalogs.remove(&node);
         }
     }

@@ -94,7 +94,8 @@ impl State {
         let workers = self.fleet.admissions.iter().filter(|(_, it)| it.key == Some(id));
         let workers = workers.filter(|_| !FeatureBug::RevokedWorkerStays.is_on());
         for worker in Vec::from_iter(workers.map(|(node, _)| *node)) {
-            self.drop_node(worker);
+            // If the key is being replaced, the worker returns with the new one.
+            self.drop_node(worker, true);
         }
         Arc::make_mut(&mut self.fleet).keys.remove(&id);
         let act = format!("revoke key {}", key.name);
@@ -128,8 +129,10 @@ impl State {
             Command::RegisterNode(it) => is_own(it) && it.serves.is_none(),
             Command::ChangePools(change) => match &**change {
                 PoolChange::Register(it, _) => is_own(it),
-                PoolChange::ReportCatalog(node, _) => *node == worker,
-                PoolChange::Add(..) | PoolChange::Remove(..) => false,
+                PoolChange::ReportCatalog(node, _) | PoolChange::ReportContents(node, _) => {
+                    *node == worker
+                }
+                PoolChange::Add(..) | PoolChange::Remove(..) | PoolChange::StopAwaiting(_) => false,
             },
             Command::RemoveNode(it) => it.node == worker && it.author == Author::default(),
             Command::ChangeRegions(it) => {
@@ -195,7 +198,9 @@ impl State {
 fn job_of_attempt(command: &Command) -> Option<JobId> {
     match command {
         Command::Complete(Complete { job, .. }) | Command::Revoke(Revoke { job, .. }) => Some(*job),
-        Command::EndAttempt(fail, _) | Command::TooLarge(fail, _) => Some(fail.job),
+        Command::EndAttempt(fail, _) | Command::TooLarge(fail, _) | Command::Defer(fail, _) => {
+            Some(fail.job)
+        }
         Command::OfferSlot(job, _) => Some(*job),
         Command::Metered(_, command) => match &**command {
             Command::Complete(complete) => Some(complete.job),

@@ -18,7 +18,7 @@ pub(super) fn check(state: &State, job: &Job) -> Result<(), Violation> {
     check_job_warnings(state, job)?;
     check_archive(state, job)?;
     check_life(state, job)?;
-    check_phase(job)
+    check_phase(state, job)
 }
 
 fn check_limits(job: &Job) -> Result<(), Violation> {
@@ -137,7 +137,7 @@ fn check_lease(state: &State, job: &Job, lease: &Lease) -> Result<(), Violation>
 }
 
 /// Checks that a job has what its phase has, and nothing that another phase has.
-fn check_phase(job: &Job) -> Result<(), Violation> {
+fn check_phase(state: &State, job: &Job) -> Result<(), Violation> {
     let (succeeded, cancelled) = (job.phase == Phase::Succeeded, job.phase == Phase::Cancelled);
     let attempts_left = job.attempts.len() < job.submit.attempts_max as usize;
     let fits = match job.phase {
@@ -147,7 +147,8 @@ fn check_phase(job: &Job) -> Result<(), Violation> {
         Phase::Cancelled => attempts_left,
     };
     ensure(fits, Invariant::S1, || format!("job {} is not {}", job.id(), job.phase.name()))?;
-    let waits = job.phase == Phase::Queued && !job.attempts.is_empty();
+    let was_deferred = state.setbacks(job.id()).is_some_and(|it| it.deferrals > 0);
+    let waits = job.phase == Phase::Queued && (!job.attempts.is_empty() || was_deferred);
     ensure(!job.is_delayed() || waits, Invariant::S1, || {
         format!("job {} is {} and in back-off", job.id(), job.phase.name())
     })?;

@@ -31,7 +31,7 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
         ensure(queue.leased == leased && queue.queue.is_consistent(), Invariant::S7, || {
             format!("queue {name:?} counts wrongly")
         })?;
-        ensure(state.has_ages() || queue.ages == Ages::default(), Invariant::S9, || {
+        ensure(state.is_resilient() || queue.ages == Ages::default(), Invariant::S9, || {
             format!("queue {name:?} has ages below feature level 26")
         })?;
     }

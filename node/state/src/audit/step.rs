@@ -48,7 +48,7 @@ pub fn check_step(
             &declined_as(fail, after)
         }
         Command::FailExternal(fail) | Command::EndAttempt(fail, _) => &Command::Fail(fail.clone()),
-        &Command::Decline(job, token) => {
+        &Command::Decline(job, token) | &Command::Defer(Fail { job, token, .. }, _) => {
             &Command::Revoke(Revoke { job, token, reason: RevokeReason::Drained })
         }
         Command::SetArchiveOf(set, _) => &Command::SetArchive(*set),

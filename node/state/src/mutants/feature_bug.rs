@@ -53,6 +53,11 @@ pub enum FeatureBug {
     CopiesCountVoters,
     SlowCopyTimesOut,
     BacklogAgesTogether,
+    SickWorkerUnprobed,
+    StorageTroubleCharged,
+    DepartedWorkerForgotten,
+    CatalogDefaultsCompared,
+    RestoredJobsExpire,
 }
 
 impl FeatureBug {

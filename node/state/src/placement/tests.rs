@@ -20,7 +20,7 @@ enum Step {
     Remove(NodeId),
     MoveNorth(NodeId),
     Lease(NodeId),
-    Submit { failed_on: Option<NodeId>, is_last: bool, declined: BTreeSet<NodeId> },
+    Submit { failed_on: Option<NodeId>, declined: BTreeSet<NodeId> },
 }
 
 fn node() -> impl Strategy<Value = NodeId> {
@@ -42,9 +42,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => node().prop_map(Step::Remove),
         2 => node().prop_map(Step::MoveNorth),
         2 => node().prop_map(Step::Lease),
-        4 => (prop::option::of(node()), any::<bool>(), declined).prop_map(
-            |(failed_on, is_last, declined)| Step::Submit { failed_on, is_last, declined }
-        ),
+        4 => (prop::option::of(node()), declined)
+            .prop_map(|(failed_on, declined)| Step::Submit { failed_on, declined }),
     ]
 }
 
@@ -104,7 +103,7 @@ fn play(steps: Vec<Step>) -> State {
                 apply(&mut state, Command::Submit(submit));
                 apply(&mut state, Command::Assign(Assign { job, node, incarnation: 1 }));
             }
-            Step::Submit { failed_on, is_last, declined } => {
+            Step::Submit { failed_on, declined } => {
                 apply(&mut state, Command::Submit(submit));
                 state.change(job, |job| {
                     let (token, error) = (FencingToken(1), String::new());
@@ -114,8 +113,6 @@ fn play(steps: Vec<Step>) -> State {
                         error,
                         failed_ms: 0,
                     }));
-                    job.submit.attempts_max =
-                        if is_last { job.attempts.len() as u32 + 1 } else { 3 };
                     job.last_node = failed_on;
                 });
                 state.declined.insert(job, declined);
@@ -165,8 +162,8 @@ fn best_node(state: &State, alive: &BTreeSet<NodeId>, job: &Job) -> Option<NodeI
     let free = |id| (record(id).slots as usize).saturating_sub(state.leased_count_of(id));
     let cost = |id| state.regions().worker(id).cost_ns;
     let is_new = |id| job.attempts.iter().all(|attempt| attempt.node != id);
-    let needs_new = job.attempts.len() + 1 == job.submit.attempts_max as usize
-        && others.iter().any(|id| is_new(*id) && !state.avoids(job, *id));
+    let needs_new =
+        !job.attempts.is_empty() && others.iter().any(|id| is_new(*id) && !state.avoids(job, *id));
     let needs_canary =
         percent > 0 && !others.is_empty() && others.iter().all(|id| state.avoids(job, *id));
     let fastest = nodes.iter().map(|id| cost(*id)).filter(|cost| *cost > 0).min().unwrap_or(1);

@@ -46,6 +46,7 @@ impl State {
             if job.phase.is_terminal() && !job.submit.is_transient() {
                 self.bytes.ended += job.bytes();
                 self.stars.insert(job);
+                self.results.insert(job);
                 self.webhooks.index(job);
                 self.backlog.extend(job.awaits_archiving().then(|| (job.finished, job.id())));
                 artifacts.extend(job.artifacts.iter().map(|it| (it.digest, job.id())));
@@ -92,6 +93,7 @@ impl State {
         self.settle(&job);
         if job.phase.is_terminal() {
             self.untrack_in_rollout(id);
+            self.setbacks.remove(&id);
         }
         if job.phase.is_terminal() || (job.submit.is_transient() && job.lease().is_none()) {
             self.declined.remove(&id);
@@ -134,6 +136,7 @@ impl State {
     fn index(&mut self, job: &Job) {
         *self.bytes.of(job) += job.bytes();
         self.stars.insert(job);
+        self.results.insert(job);
         self.webhooks.index(job);
         let tenant = &job.submit.tenant;
         match &job.phase {
@@ -173,6 +176,7 @@ impl State {
     fn unindex(&mut self, job: &Job) {
         *self.bytes.of(job) -= job.bytes();
         self.stars.remove(job);
+        self.results.remove(job);
         self.webhooks.unindex(job);
         self.lists.remove(job, &self.webhooks);
         let tenant = &job.submit.tenant;

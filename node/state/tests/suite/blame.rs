@@ -85,6 +85,21 @@ fn a_job_fails_once_the_last_large_worker_is_removed() {
 }
 
 #[test]
+fn from_level_26_a_job_waits_for_the_largest_worker_that_has_left_by_itself() {
+    let mut rig = workers([100, 100, 900]);
+    rig.run("raise 26");
+    rig.run("remove n3");
+    rig.run("submit j1");
+    too_large(&mut rig, 1, 1);
+    assert_eq!((&rig.job(1).phase, rig.placed(&[1, 2])), (&Phase::Queued, vec![]));
+
+    rig.load(4, STABLE);
+    report(&mut rig, 4, 880);
+    assert_eq!(rig.placed(&[1, 2, 4]), [(1, 4)]);
+    assert!(!rig.state.fleet().memory.contains_key(&AWAITED_WORKER));
+}
+
+#[test]
 fn a_backlog_of_large_jobs_neither_blocks_nor_overtakes_another_tenant() {
     let mut rig = workers([100, 100, 900]);
     let backlog = 600;

@@ -1,6 +1,7 @@
 //! Pools, from feature level 21 on: their life, their names, and their jobs among the image jobs.
 
 mod access;
+mod awaited;
 mod declines;
 mod steps;
 

@@ -102,7 +102,7 @@ proptest! {
         jobs in 0..6_u128,
     ) {
         let mut state = play(&steps, |_, _| {});
-        let jobs: Vec<JobId> = (0..jobs).map(|job| JobId(u128::MAX - job)).collect();
+        let jobs: Vec<JobId> = (0..jobs).map(|job| JobId(1_000 + job)).collect();
         let assigns = place_at_once(&state, None, &alive, &BTreeMap::new(), &jobs);
         prop_assert!(assigns.is_empty() || assigns.len() == jobs.len(), "all or none");
         prop_assert!(assigns.is_empty() || state.queued().next().is_none(), "somebody waits");
@@ -247,6 +247,7 @@ enum Op {
     FailExternal(JobId, Token, String),
     /// `None` for a job that is too large.
     EndAttempt(JobId, Token, bool, Option<atelier_state::blame::Cause>),
+    Defer(JobId, Token, atelier_state::blame::Cause),
     Revoke(JobId, Token),
     Decline(JobId, Token),
     OfferSlot(JobId, Token),
@@ -314,6 +315,10 @@ impl Op {
                     Some(cause) => Command::EndAttempt(fail, cause),
                     None => Command::TooLarge(fail, 4),
                 }
+            }
+            Op::Defer(job, token, cause) => {
+                let (token, error) = (token.of(state, job), "it is broken".to_owned());
+                Command::Defer(Fail { job, token, error, permanent: false, finished_ms: 7 }, cause)
             }
             Op::OnBehalfOf(caller, op) => Command::OnBehalfOf(caller, op.command(state).into()),
             Op::Metered(consumed, op) => Command::Metered(consumed, op.command(state).into()),

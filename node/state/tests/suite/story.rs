@@ -152,6 +152,7 @@ impl<'a> Line<'a> {
             }),
             "complete" => Command::Complete(self.complete()),
             "fail" => Command::Fail(self.fail()),
+            "defer" => Command::Defer(self.fail(), atelier_state::blame::Cause::Worker),
             "revoke" => Command::Revoke(Revoke {
                 job: self.job(1),
                 token: self.token(),
@@ -213,6 +214,10 @@ impl<'a> Line<'a> {
                 let queue = Some(self.text("queue", "studio").into());
                 Command::Submit(Submit { kind: protocol.kind().into(), queue, ..self.submit() })
             }
+            "contents" => {
+                Command::pools(PoolChange::ReportContents(self.node(1), digest(self.0[2])))
+            }
+            "stop-awaiting" => Command::pools(PoolChange::StopAwaiting(self.node(1))),
             "lack" => Command::TooLarge(self.fail(), 0),
             "list" => Command::SetSettings(self.change_list()),
             _ => return None,

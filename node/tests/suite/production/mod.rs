@@ -5,6 +5,7 @@ mod dial_out;
 mod disaster;
 mod fleet;
 mod gallery;
+mod half_broken;
 mod options;
 mod requests;
 mod restore;

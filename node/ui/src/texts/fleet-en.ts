@@ -5,6 +5,8 @@ import type { WorkerState } from "../cluster/workers";
 const WAITING: Record<string, string> = {
   no_worker: "waiting for a worker to start",
   paused: "waiting for the queue to be resumed",
+  storage: "waiting for storage that is full or unavailable",
+  unhealthy_worker: "waiting for a healthy worker",
 };
 
 const WORKER_STATES: Record<WorkerState, string> = {

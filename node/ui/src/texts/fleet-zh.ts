@@ -6,6 +6,8 @@ import type { fleetEn } from "./fleet-en";
 const WAITING: Record<string, string> = {
   no_worker: "正在等待工作节点启动",
   paused: "正在等待队列恢复",
+  storage: "正在等待已满或不可用的存储恢复",
+  unhealthy_worker: "正在等待健康的工作节点",
 };
 
 const WORKER_STATES: Record<WorkerState, string> = {

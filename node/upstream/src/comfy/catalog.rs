@@ -7,6 +7,7 @@ use crate::health::CHECK_TIMEOUT;
 use crate::server::Server;
 use crate::transport::Unavailable;
 use atelier_engine::pool::CATALOG_BYTES_MAX;
+use atelier_workflow::catalog::Offer;
 use atelier_workflow::json::{Object, check_size, raw, without_non_finite};
 use bytes::Bytes;
 use reqwest::StatusCode;
@@ -59,7 +60,11 @@ impl Comfy {
     pub(super) async fn refresh_catalog(&self) {
         match read(&self.server).await {
             Ok(catalog) if *self.catalog.borrow() == catalog => {}
-            Ok(catalog) => drop(self.catalog.send_replace(catalog)),
+            Ok(catalog) => {
+                let bytes = catalog.clone();
+                self.offers.update(compute(bytes.len(), move || Offer::all_in(&bytes)).await);
+                self.catalog.send_replace(catalog);
+            }
             Err(error) => tracing::warn!(%error, "cannot read ComfyUI's node classes and models"),
         }
         files::delete(&self.directory, files::Which::Abandoned).await;

@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 const OUTPUTS_BYTES_MAX: usize = 4 * MANIFEST_BYTES_MAX;
 /// Values of `outputs`.
 const VALUES_MAX: usize = 200_000;
+/// Linux's EIO, ENOSPC, EROFS, ESTALE and EDQUOT.
+const DISK_ERRORS: [u32; 5] = [5, 28, 30, 116, 122];
 
 /// A prompt that has ended.
 #[derive(Debug, Deserialize)]
@@ -46,6 +48,16 @@ struct Message {
     exception_message: String,
 }
 
+impl Message {
+    /// Whether the server's disk has failed, whatever the workflow. Python puts the number first.
+    fn is_disk_error(&self) -> bool {
+        let rest = self.exception_message.strip_prefix("[Errno ");
+        let number = rest.and_then(|rest| rest.split_once(']')?.0.parse().ok());
+        self.exception_type.ends_with("OSError")
+            && number.is_some_and(|it| DISK_ERRORS.contains(&it))
+    }
+}
+
 /// Parses the response to `GET /history/ID`.
 pub(super) fn parse(body: &[u8]) -> serde_json::Result<Option<Entry>> {
     let entries: BTreeMap<String, Entry> = serde_json::from_slice(&without_non_finite(body))?;
@@ -64,7 +76,12 @@ impl Entry {
         if let Some(error) = self.message("execution_error") {
             let node = node_name(&error.node_id, classes);
             let cause = excerpt(&format!("{}: {}", error.exception_type, error.exception_message));
-            return Err(failed(format!("{node} failed: {cause}")));
+            let text = format!("{node} failed: {cause}");
+            return Err(if error.is_disk_error() {
+                WorkError::storage(text)
+            } else {
+                failed(text)
+            });
         }
         if self.message("execution_interrupted").is_some() {
             let text = "another client of the ComfyUI server interrupted the workflow";

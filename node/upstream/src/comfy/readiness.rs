@@ -7,7 +7,7 @@ use super::{Comfy, Memory, files};
 use crate::health::CHECK_TIMEOUT;
 use crate::server::Checks;
 use crate::transport::Unavailable;
-use atelier_engine::port::Inputs;
+use atelier_engine::port::{EngineError, Inputs};
 use atelier_state::pools::Protocol;
 use atelier_workflow::json::without_non_finite;
 use bytes::Bytes;
@@ -27,6 +27,13 @@ const PROBE: &str = r#"{
     "1": {"class_type": "EmptyImage",
           "inputs": {"width": 8, "height": 8, "batch_size": 1, "color": 0}},
     "2": {"class_type": "PreviewImage", "inputs": {"images": ["1", 0]}}
+}"#;
+/// Also tests the output folder, where it leaves a file as any workflow does.
+const SAVING_PROBE: &str = r#"{
+    "1": {"class_type": "EmptyImage",
+          "inputs": {"width": 8, "height": 8, "batch_size": 1, "color": 0}},
+    "2": {"class_type": "SaveImage", "inputs": {"images": ["1", 0], "filename_prefix": "probe"}},
+    "3": {"class_type": "PreviewImage", "inputs": {"images": ["1", 0]}}
 }"#;
 
 impl Checks for Comfy {
@@ -77,13 +84,35 @@ impl Checks for Comfy {
 }
 
 impl Comfy {
+    /// Probes a server that has failed a workflow. If that fails too, the server gets no more work
+    /// until a health check has probed it again.
+    pub(crate) async fn probe_after_failure(&self) -> Result<(), EngineError> {
+        let mut memory = self.turn.lock().await;
+        if !self.is_admitted.load(Ordering::SeqCst) {
+            return Err(EngineError::Unfit("ComfyUI is busy or unavailable".to_owned()));
+        }
+        let disk_error = memory.disk_error.take();
+
+        let probed = async {
+            self.probe(SAVING_PROBE, &Client::new(&self.server).await?, &mut memory).await
+        };
+        if let Err(cause) = probed.await {
+            self.needs_probe.store(true, Ordering::SeqCst);
+            self.withdraw(&cause);
+            return Err(EngineError::Failed(cause.to_string()));
+        }
+
+        self.forget(&mut memory).await;
+        disk_error.map_or(Ok(()), |error| Err(EngineError::Failed(error)))
+    }
+
     /// Empties the queue, and probes the executor if it is in doubt.
     async fn prepare(&self, memory: &mut Memory) -> Result<(), Unavailable> {
         let client = Client::new(&self.server).await?;
         self.clear_queue(&client, memory).await?;
         if self.needs_probe.load(Ordering::SeqCst) {
             files::check(&self.directory).await.map_err(Unavailable::Misconfigured)?;
-            self.probe(&client, memory).await?;
+            self.probe(PROBE, &client, memory).await?;
             self.needs_probe.store(false, Ordering::SeqCst);
             self.forget(memory).await;
             self.refresh_catalog().await;
@@ -145,10 +174,16 @@ impl Comfy {
         }
     }
 
-    async fn probe(&self, client: &Client<'_>, memory: &mut Memory) -> Result<(), Unavailable> {
+    async fn probe(
+        &self,
+        workflow: &'static str,
+        client: &Client<'_>,
+        memory: &mut Memory,
+    ) -> Result<(), Unavailable> {
         let (events, inputs) = (mpsc::channel(1).0, Inputs::default());
-        let run = Run { client, worker: &self.id, events: &events, silence_max: STUCK_AFTER };
-        let ended = run.workflow(Bytes::from_static(PROBE.as_bytes()), &inputs, memory).await;
+        let (worker, offers) = (&*self.id, &self.offers);
+        let run = Run { client, worker, offers, events: &events, silence_max: STUCK_AFTER };
+        let ended = run.workflow(Bytes::from_static(workflow.as_bytes()), &inputs, memory).await;
         // The next check cancels it.
         memory.queued = None;
         match ended {

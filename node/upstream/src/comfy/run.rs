@@ -4,8 +4,9 @@ use super::client::{Client, Socket, check_status};
 use super::events::{Progress, Signals};
 use super::excerpt::{excerpt, node_name};
 use super::history::Entry;
+use super::offers::Offers;
 use super::prompt::{Prompt, folder, without_folder};
-use super::validation::{judge, outputs_skipped, too_large};
+use super::validation::{judge, missing_choices, outputs_skipped, too_large};
 use super::{Memory, compute, failed, refused};
 use crate::transport::Unavailable;
 use atelier_engine::port::{EngineError, EngineEvent, Inputs, Output, WorkError};
@@ -38,6 +39,7 @@ pub(super) struct Run<'a> {
     pub(super) client: &'a Client<'a>,
     /// The id of this process.
     pub(super) worker: &'a str,
+    pub(super) offers: &'a Offers,
     pub(super) events: &'a mpsc::Sender<EngineEvent>,
     /// How long the server may send no event about a prompt.
     pub(super) silence_max: Duration,
@@ -96,7 +98,9 @@ impl Run<'_> {
             let classes = prompt.classes.clone();
             let read = compute(entry.size(), move || (entry.manifest(&classes), entry));
             let (manifest, entry) = read.await;
-            let manifest = manifest?;
+            let manifest = manifest.inspect_err(|error| {
+                memory.disk_error = (error.cause == Cause::Storage).then(|| error.to_string());
+            })?;
             for file in &manifest.files {
                 memory.writers.extend(prompt.classes.get(entry.source(file)).cloned());
             }
@@ -157,7 +161,14 @@ impl Run<'_> {
             check_status("/prompt", status).map_err(Failure::NotBegun)?;
         }
         let classes = prompt.classes.clone();
-        let mut warnings = compute(body.len(), move || judge(status, &body, &classes)).await?;
+        let bytes = body.len();
+        let read = move || (judge(status, &body, &classes), missing_choices(&body, &classes));
+        let (judged, missing) = compute(bytes, read).await;
+        let mut warnings = judged.map_err(|error| match self.offers.expects(&missing) {
+            true => error.caused_by(Cause::Storage),
+            false => error,
+        })?;
+
         let signals = Signals::default();
         let mut progress = Progress::new(&prompt.id, self.events, &signals);
         let silent =

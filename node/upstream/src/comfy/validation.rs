@@ -7,6 +7,7 @@ use super::prompt::Classes;
 use super::{failed, refused};
 use atelier_engine::port::WorkError;
 use atelier_state::Warning;
+use atelier_workflow::catalog::Offer;
 use atelier_workflow::json::{check_size, without_non_finite};
 use reqwest::StatusCode;
 use serde_json::Value;
@@ -35,9 +36,7 @@ pub(super) fn judge(
     body: &[u8],
     classes: &Classes,
 ) -> Result<Vec<Warning>, WorkError> {
-    let reply = check_size(body, VALUES_MAX).ok();
-    let reply = reply.and_then(|()| serde_json::from_slice(&without_non_finite(body)).ok());
-    let reply: Value = reply.unwrap_or_default();
+    let reply = parse(body);
     let problems = problems(&reply["node_errors"], classes);
     let listed = list(&problems);
     match status {
@@ -64,6 +63,27 @@ pub(super) fn judge(
             status.as_u16()
         ))),
     }
+}
+
+/// Lists the values that the server did not find among the choices of their inputs.
+pub(super) fn missing_choices(body: &[u8], classes: &Classes) -> Vec<Offer> {
+    let mut missing = Vec::new();
+    for (id, node) in parse(body)["node_errors"].as_object().into_iter().flatten() {
+        let class = classes.get(id).map_or("", String::as_str);
+        let errors = node["errors"].as_array().into_iter().flatten();
+        for error in errors.filter(|error| error["type"] == "value_not_in_list") {
+            let about = &error["extra_info"];
+            let input = about["input_name"].as_str().unwrap_or_default();
+            missing.push(Offer::of(class, input, &about["received_value"]));
+        }
+    }
+    missing
+}
+
+fn parse(body: &[u8]) -> Value {
+    let reply = check_size(body, VALUES_MAX).ok();
+    let reply = reply.and_then(|()| serde_json::from_slice(&without_non_finite(body)).ok());
+    reply.unwrap_or_default()
 }
 
 pub(super) fn outputs_skipped(reason: &str) -> Warning {

@@ -22,6 +22,8 @@ pub(crate) struct PoolEngine {
     device: Device,
     models: &'static [u64],
     catalog: watch::Sender<Bytes>,
+    /// Whether one node class has another default at each reading of the catalog.
+    has_random_default: bool,
 }
 
 /// Returns the graph of a workflow. `input` is the name of an uploaded file.
@@ -51,20 +53,31 @@ fn model_name(model: u64) -> String {
     format!("model-{model}.safetensors")
 }
 
+fn catalog(models: &[u64], default_seed: u64) -> Bytes {
+    let names = Vec::from_iter(models.iter().copied().map(model_name));
+    let seed = json!(["INT", { "default": default_seed }]);
+    let catalog = json!({
+        "object_info": {
+            "Generate": { "input": { "required": { "model": [names], "seed": seed } } },
+            "Save": { "input": { "required": {} }, "output_node": true },
+        },
+        "models": { "checkpoints": names },
+        "system_stats": { "system": { "comfyui_version": "0.3.64" }, "devices": [] },
+    });
+    catalog.to_string().into()
+}
+
 impl PoolEngine {
     /// Starts the server of a new process.
-    pub(crate) fn new(step: Duration, device: Device, models: &'static [u64]) -> PoolEngine {
+    pub(crate) fn new(
+        step: Duration,
+        device: Device,
+        models: &'static [u64],
+        has_random_default: bool,
+    ) -> PoolEngine {
         device.restart();
-        let names = Vec::from_iter(models.iter().copied().map(model_name));
-        let catalog = json!({
-            "object_info": {
-                "Generate": { "input": { "required": { "model": [names] } } },
-                "Save": { "input": { "required": {} }, "output_node": true },
-            },
-            "models": { "checkpoints": names },
-            "system_stats": { "system": { "comfyui_version": "0.3.64" }, "devices": [] },
-        });
-        PoolEngine { step, device, models, catalog: watch::Sender::new(catalog.to_string().into()) }
+        let catalog = watch::Sender::new(catalog(models, 0));
+        PoolEngine { step, device, models, catalog, has_random_default }
     }
 
     async fn generate(
@@ -122,6 +135,10 @@ impl Engine for PoolEngine {
             let lacks = || EngineError::Refused("the server did not get a whole workflow".into());
             let (model, files) = read(&work).ok_or_else(lacks)?;
             if self.models.iter().all(|own| model_name(*own) != model) {
+                // A real engine reads the catalog again after each decline.
+                if self.has_random_default {
+                    self.catalog.send_replace(catalog(self.models, work.work));
+                }
                 return Err(WorkError::declined(format!("{MISSING} {model}")));
             }
             let generated = self.generate(events, stop).await;
@@ -133,6 +150,10 @@ impl Engine for PoolEngine {
             };
             Ok((0..).zip(files).map(output).collect())
         })
+    }
+
+    fn probe(&self) -> BoxFuture<'_, Result<(), EngineError>> {
+        Box::pin(self.device.step(self.step))
     }
 
     fn ready(&self) -> watch::Receiver<EngineState> {

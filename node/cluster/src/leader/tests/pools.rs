@@ -39,3 +39,23 @@ fn declines_do_not_count_as_leases_that_took_a_worker_down() {
     let job = world.state.job(job).expect("it was accepted");
     assert_eq!((&job.phase, job.leases), (&Phase::Queued, 81));
 }
+
+#[test]
+fn the_wait_for_a_worker_that_has_left_ends_after_an_hour() {
+    let mut world = World::new();
+    let contents = PoolChange::ReportContents(NodeId(2), Digest([1; 32]));
+    world.apply(&[
+        Command::RaiseFeatures(RaiseFeatures { level: 26 }),
+        join(2),
+        Command::pools(contents),
+        Command::RemoveNode(RemoveNode { node: NodeId(2), author: Default::default() }),
+    ]);
+
+    for (minutes, awaited) in [(0, 1), (59, 1), (2, 0)] {
+        world.now += Duration::from_secs(60 * minutes);
+        let view = View { state: world.state.clone(), applied: world.state.applied() };
+        let commands = world.deciders.decide(world.at(), &view, &world.liveness, &BTreeSet::new());
+        world.apply(&commands);
+        assert_eq!(world.state.pool("studio").expect("it stays").awaited.len(), awaited);
+    }
+}

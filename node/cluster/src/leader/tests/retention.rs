@@ -1,6 +1,7 @@
 //! Whose jobs are purged when tenants share the retention limits.
 
 use super::*;
+use atelier_state::cluster::ClusterChange;
 use atelier_state::command::{Cancel, Fail, RaiseFeatures, SetSettings};
 use atelier_state::limits::{FEATURES, SERVED_ENDED_MAX, SERVED_KEPT_MAX};
 use atelier_state::webhooks::{Delivery, SetDelivery, Target};
@@ -195,5 +196,21 @@ fn a_job_stays_until_a_minute_after_its_webhook_is_delivered() {
         assert_eq!(shared.world.state.jobs_count(), 1, "{key}");
         shared.run(11);
         assert_eq!(shared.world.state.jobs_count(), 0, "{key}");
+    }
+}
+
+#[test]
+fn the_age_limit_purges_nothing_for_a_day_after_a_restore() {
+    const HOUR: Duration = Duration::from_secs(60 * 60);
+    let mut shared = Shared::retaining(20);
+    shared.finish("studio", &Phase::Succeeded, 5);
+    shared.world.now += 30 * 24 * HOUR;
+    let restore = ClusterChange::Restore(shared.world.at().wall_ms);
+    shared.world.apply(&[Command::ChangeCluster(restore)]);
+
+    for (hours, left) in [(0, 5), (23, 5), (1, 0)] {
+        shared.world.now += hours * HOUR;
+        shared.run(70);
+        assert_eq!(shared.left("studio"), [left, 0, 0], "after {hours} more hours");
     }
 }

@@ -4,7 +4,7 @@ use super::workers::Fleet;
 use super::*;
 use atelier_state::registry::{
     Blob, Manifest, NodeModels, PROBE_PROMPTS, ProbeRun, RegistryChange, RollbackCause, Rollout,
-    RolloutPhase, RolloutPlan, RolloutStep,
+    RolloutPhase, RolloutPlan, RolloutStep, StorageFault, StorageFaultKind,
 };
 use atelier_state::{
     RaiseFeatures, RemoveNode, SetSettings, SettingChange, SettingValue, features,
@@ -252,4 +252,22 @@ fn a_rollout_does_not_end_by_stopping_many_workers_that_lack_the_files() {
     assert_eq!(phase_after(&mut fleet, 200), RolloutPhase::Switching);
     workers[1..].iter().for_each(|node| fleet.store(*node, &[1, 2]));
     assert_eq!(phase_after(&mut fleet, 3), RolloutPhase::Succeeded, "one may be late");
+}
+
+#[test]
+fn a_node_whose_disk_is_full_does_not_stop_a_rollback() {
+    let (mut fleet, workers) = Fleet::with_two_versions(2);
+    for node in [NodeId(3), workers[0]] {
+        let (version, detail) = (manifest(2).id(), "no space".to_owned());
+        let fault = Some(StorageFault { version, kind: StorageFaultKind::Disk, detail });
+        let stored = [manifest(1).id()].into();
+        let models = NodeModels { stored, fault, ..NodeModels::default() };
+        fleet.world.change(RegistryChange::Report(node, Some(models)));
+    }
+
+    fleet.revert();
+    for _ in 0..5 {
+        fleet.turn().iter().for_each(|node| fleet.world.load(node.0, 2));
+    }
+    assert_eq!(fleet.rollout().phase, RolloutPhase::Succeeded);
 }

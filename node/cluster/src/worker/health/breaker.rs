@@ -8,8 +8,11 @@ use std::time::Duration;
 /// Opens after failures in a row, and closes after successes in a row once its open time is over.
 #[derive(Debug)]
 pub(super) enum Breaker {
-    /// Holds the jobs that failed since the last success, so that each counts once.
-    Closed(BTreeSet<JobId>),
+    /// Holds the failures since the last success. A job counts once, however often it fails.
+    Closed {
+        jobs: BTreeSet<JobId>,
+        probes: u64,
+    },
     Open {
         since: Duration,
         successes: u64,
@@ -18,7 +21,7 @@ pub(super) enum Breaker {
 
 impl Default for Breaker {
     fn default() -> Breaker {
-        Breaker::Closed(BTreeSet::new())
+        Breaker::Closed { jobs: BTreeSet::new(), probes: 0 }
     }
 }
 
@@ -43,12 +46,27 @@ impl Breaker {
     }
 
     pub(super) fn job_failed(&mut self, now: Duration, job: JobId, rules: &Rules) {
+        if let Breaker::Closed { jobs, .. } = self
+            && rules.failures > 0
+        {
+            jobs.insert(job);
+        }
+        self.open_if_due(now, rules);
+    }
+
+    /// Records that the probe after a failed job has failed too. Otherwise a worker that has only
+    /// one job would fail it for ever, and look healthy.
+    pub(super) fn sickness_confirmed(&mut self, now: Duration, rules: &Rules) {
+        if let Breaker::Closed { probes, .. } = self {
+            *probes += 1;
+        }
+        self.open_if_due(now, rules);
+    }
+
+    fn open_if_due(&mut self, now: Duration, rules: &Rules) {
         let opens = match self {
             _ if rules.failures == 0 => false,
-            Breaker::Closed(failed) => {
-                failed.insert(job);
-                failed.len() as u64 >= rules.failures
-            }
+            Breaker::Closed { jobs, probes } => (jobs.len() as u64).max(*probes) >= rules.failures,
             Breaker::Open { .. } => self.is_half_open(now, rules),
         };
         if opens {

@@ -1,6 +1,7 @@
 //! Decides when a worker reports its health and when it generates a probe image.
 
 use super::breaker::Breaker;
+use super::evidence::Evidence;
 use super::responses::{Responses, Tally};
 use super::speed::Speed;
 use atelier_state::JobId;
@@ -42,6 +43,7 @@ impl Rules {
 #[derive(Debug, Default)]
 pub(super) struct Monitor {
     pub(super) breaker: Breaker,
+    pub(super) evidence: Evidence,
     /// The unfinished jobs that failed here since the last success, presumably by their own fault.
     pub(super) unblamed: BTreeSet<JobId>,
     pub(super) speed: Speed,
@@ -66,6 +68,9 @@ impl Monitor {
             None | Some(Outcome::Unfinished) => true,
             Some(Outcome::SucceededElsewhere | Outcome::SucceededHere(_)) => {
                 self.breaker.job_failed(now, *id, rules);
+                if self.breaker.is_open() {
+                    self.evidence.distrust_probe();
+                }
                 false
             }
             Some(_) => false,

@@ -15,6 +15,8 @@ pub(super) const FIRST_WORK: u64 = 1 << 62;
 /// The longest side of a probe image: large enough to keep a GPU busy.
 const SIDE_MAX: u32 = 512;
 const STEPS: u32 = 9;
+const BRIEF_SIDE_MAX: u32 = 256;
+const BRIEF_STEPS: u32 = 2;
 
 /// Returns the width and height of a model's probe image.
 pub(super) fn side(info: &EngineInfo) -> u32 {
@@ -28,11 +30,30 @@ pub(super) async fn run(
     info: &EngineInfo,
     work: u64,
 ) -> Result<Stopwatch, EngineError> {
+    generate(engine, clock, (side(info), STEPS), work).await
+}
+
+/// Generates an image that is too small to be timed. A job waits for this, also on a CPU.
+pub(super) async fn run_briefly(
+    engine: &dyn Engine,
+    clock: &dyn Clock,
+    info: &EngineInfo,
+    work: u64,
+) -> Result<(), EngineError> {
+    generate(engine, clock, (side(info).min(BRIEF_SIDE_MAX), BRIEF_STEPS), work).await.map(drop)
+}
+
+async fn generate(
+    engine: &dyn Engine,
+    clock: &dyn Clock,
+    (side, steps): (u32, u32),
+    work: u64,
+) -> Result<Stopwatch, EngineError> {
     let job = JobSpec::new(wire::TextToImage {
         prompt: PROBE_PROMPTS[0].to_owned(),
-        width: side(info),
-        height: side(info),
-        steps: STEPS,
+        width: side,
+        height: side,
+        steps,
         ..Default::default()
     });
     let job = job.map_err(|faults| EngineError::Refused(format!("{faults:?}")))?;

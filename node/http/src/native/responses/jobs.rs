@@ -77,7 +77,7 @@ responses! {
         engine_ms: u32 = (job.engine_ms > 0).then_some(job.engine_ms),
         /// The job's event stream; signed for one hour if the request has an API key. Absent in events
         events_url: String = None,
-        /// Why a queued job cannot start: no_worker or paused. Absent if it only waits for its turn
+        /// Why a queued job cannot start: paused, no_worker, storage or unhealthy_worker. Absent if it only waits for its turn
         waiting_reason: String = non_empty(&job.waiting_reason),
         /// The URL that is told of the job's end
         webhook: String = non_empty(&job.webhook),

@@ -79,7 +79,7 @@ fn commands_of_format_21_are_refused_in_an_earlier_format() {
 #[test]
 fn every_refusal_of_a_pool_comes_back() {
     let refusals = Vec::from_iter((0..100).filter_map(PoolRefusal::from_number));
-    assert_eq!(refusals.len(), 7);
+    assert_eq!(refusals.len(), 8);
     for reply in refusals.into_iter().map(|it| Reply::Refused(it.into())) {
         assert_eq!(reply_from_proto(reply_to_proto(&reply)), Ok(reply));
     }

@@ -87,7 +87,7 @@ fn named_pool(change: &PoolChange) -> Option<(&str, Protocol)> {
     match change {
         PoolChange::Add(name, protocol, _) => Some((name.as_str(), *protocol)),
         PoolChange::Register(register, protocol) => Some((register.serves.as_deref()?, *protocol)),
-        PoolChange::Remove(..) | PoolChange::ReportCatalog(..) => None,
+        _ => None,
     }
 }
 
@@ -121,6 +121,12 @@ fn came_about(change: &PoolChange, after: &State) -> bool {
             let pool = name.and_then(|name| after.pools.get(name));
             pool.is_some_and(|pool| pool.catalogs.get(node) == Some(&catalog.digest))
         }
+        PoolChange::ReportContents(node, contents) => {
+            after.pools.values().any(|pool| pool.contents.get(node) == Some(contents))
+        }
+        PoolChange::StopAwaiting(node) => {
+            after.pools.values().all(|pool| !pool.awaited.contains_key(node))
+        }
     }
 }
 
@@ -144,8 +150,11 @@ fn is_declined_rightly(before: &State, fail: &Fail, after: &State) -> bool {
     let (Some(pool), Some(lease)) = (job.submit.pool(), job.lease()) else { return true };
     let is_untried = |id: NodeId| id != lease.node && !before.is_declined(fail.job, id);
     let mut untried = before.nodes().filter(|it| is_untried(it.0) && works_for(before, it.0, pool));
+    let is_awaited = before.pools[pool].awaited.keys().copied().any(is_untried);
     match after.job(fail.job).is_some_and(|job| job.phase == Phase::Failed) {
-        true => untried.all(|(_, node)| node.slots == 0),
-        false => untried.next().is_some() && after.is_declined(fail.job, lease.node),
+        true => !is_awaited && untried.all(|(_, node)| node.slots == 0),
+        false => {
+            (is_awaited || untried.next().is_some()) && after.is_declined(fail.job, lease.node)
+        }
     }
 }

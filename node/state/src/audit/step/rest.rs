@@ -35,6 +35,7 @@ pub(super) fn is_same(before: &State, after: &State) -> bool {
         && before.auth == after.auth
         && before.cluster == after.cluster
         && before.declined == after.declined
+        && before.setbacks == after.setbacks
         && before.reference_models == after.reference_models
         && before.offers == after.offers
         && before.webhooks.records.diff(&after.webhooks.records).next().is_none()
@@ -77,7 +78,12 @@ impl Step<'_> {
                 || format!("job {id} failed under {}, and keeps {failed:?}", fail.token),
             );
         }
-        ensure(!new.is_delayed(), Invariant::S9, || format!("job {id} waits without a failure"))
+
+        let deferrals = |state: &State| state.setbacks(id).map_or(0, |it| it.deferrals);
+        let is_deferred = deferrals(self.after) > deferrals(self.before);
+        ensure(new.is_delayed() == is_deferred, Invariant::S9, || {
+            format!("job {id} has a backoff without a failure, or none after a deferral")
+        })
     }
 
     /// Checks what moved in the order of serving.
@@ -97,7 +103,7 @@ impl Step<'_> {
         before: &FairQueue,
         after: &FairQueue,
     ) -> Result<(), Violation> {
-        let counts = |job: &&Job| self.before.has_ages() && job.submit.queue.as_deref() == name;
+        let counts = |job: &&Job| self.before.is_resilient() && job.submit.queue.as_deref() == name;
         let is_declined =
             |job: &&Job| job.lease().is_some_and(|it| self.after.is_declined(job.id(), it.node));
         let job = match (self.command, self.reply) {

@@ -60,7 +60,9 @@ pub(super) fn check_confined(
         && before.marked == after.marked
         && before.keys.forgotten == after.keys.forgotten
         && before.usage.charged == after.usage.charged
-        && (before.trail == after.trail || before.registry.rollout != after.registry.rollout);
+        && (before.trail == after.trail
+            || before.registry.rollout != after.registry.rollout
+            || before.pools.len() < after.pools.len());
     ensure(is_same, Invariant::S8, || format!("worker {worker} changed a record of the cluster"))
 }
 

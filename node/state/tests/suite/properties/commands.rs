@@ -7,6 +7,7 @@ use atelier_state::capacity::WorkerMemory;
 use atelier_state::cluster::{ClusterChange, StorageReport};
 use atelier_state::fleet::{FleetChange, ModelDefaults};
 use atelier_state::limits::FEATURES;
+use atelier_state::space::Space;
 use atelier_state::usage::{Charge, Consumption};
 use atelier_state::webhooks::{Delivery, Failure, Target};
 use atelier_state::{
@@ -71,6 +72,7 @@ pub(super) fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS
         ("OfferSlot", (job(), token()).prop_map(|(job, token)| Op::OfferSlot(job, token)).boxed()),
         plain("WithWebhook", submits().prop_map(with_webhook).boxed()),
         ("SetDelivery", deliveries().boxed()),
+        ("Defer", deferrals().boxed()),
     ]
 }
 
@@ -88,9 +90,10 @@ fn failures() -> impl Strategy<Value = Vec<Step>> {
     super::steps().prop_map(|mut steps| {
         for (at, step) in steps.iter_mut().enumerate() {
             let Op::Fail(job, token, error, permanent) = step.op.clone() else { continue };
-            step.op = match at % 3 {
+            step.op = match at % 4 {
                 0 => Op::FailExternal(job, token, error),
                 1 => Op::EndAttempt(job, token, permanent, Some(Cause::ALL[0])),
+                2 => Op::Defer(job, token, Cause::Storage),
                 _ => Op::EndAttempt(job, token, permanent, None),
             };
         }
@@ -231,11 +234,17 @@ fn fenced_archive_changes() -> impl Strategy<Value = Op> {
 fn cluster_changes() -> impl Strategy<Value = Command> {
     let report = (text(), proptest::option::of(text()))
         .prop_map(|(url, keys)| StorageReport::new(url, keys));
+    let figure = || select(vec![None, Some(0), Some(500), Some(u64::MAX)]);
     prop_oneof![
         (0..3_u64, any::<bool>())
             .prop_map(|(id, is_upgraded)| ClusterChange::Identify { id, is_upgraded }),
         (node(), proptest::option::of(report))
             .prop_map(|(node, it)| ClusterChange::ReportStorage(node, it)),
+        (node(), figure(), figure()).prop_map(|(node, free, store)| ClusterChange::ReportSpace(
+            node,
+            Space::new(free, store)
+        )),
+        any::<u64>().prop_map(ClusterChange::Restore),
     ]
     .prop_map(Command::ChangeCluster)
 }
@@ -243,6 +252,11 @@ fn cluster_changes() -> impl Strategy<Value = Command> {
 fn ends(causes: BoxedStrategy<Option<Cause>>) -> BoxedStrategy<Op> {
     let end = |(job, token, permanent, cause)| Op::EndAttempt(job, token, permanent, cause);
     (job(), token(), any::<bool>(), causes).prop_map(end).boxed()
+}
+
+fn deferrals() -> impl Strategy<Value = Op> {
+    (job(), token(), select(&Cause::ALL[..]))
+        .prop_map(|(job, token, cause)| Op::Defer(job, token, cause))
 }
 
 fn fleet_changes() -> impl Strategy<Value = Command> {

@@ -3,7 +3,7 @@
 use super::{Op, Step, artifacts, node, play};
 use atelier_state::blame::Cause;
 use atelier_state::pools::{PoolChange, Protocol};
-use atelier_state::{Author, Command, Phase, Reply, SettingChange, SettingValue};
+use atelier_state::{Author, Command, Digest, Phase, Reply, SettingChange, SettingValue};
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::strategy::ValueTree;
@@ -28,6 +28,10 @@ pub(super) fn changes() -> impl Strategy<Value = Op> {
         (node(), artifacts()).prop_filter_map("a catalog", move |(node, mut artifacts)| {
             Some(plain(PoolChange::ReportCatalog(node, artifacts.pop()?)))
         }),
+        (node(), 0..3_u8).prop_map(move |(node, contents)| {
+            plain(PoolChange::ReportContents(node, Digest([contents; 32])))
+        }),
+        node().prop_map(move |node| plain(PoolChange::StopAwaiting(node))),
     ]
 }
 

@@ -69,9 +69,10 @@ fn is_work(command: &Command) -> bool {
             matches!(change, FleetChange::ReportMemory(..) | FleetChange::SetDefaults(..))
         }
         Command::ChangePools(it) => {
-            matches!(**it, PoolChange::Register(..) | PoolChange::ReportCatalog(..))
+            use PoolChange::{Register, ReportCatalog, ReportContents};
+            matches!(**it, Register(..) | ReportCatalog(..) | ReportContents(..))
         }
-        Command::OfferSlot(..) => true,
+        Command::OfferSlot(..) | Command::Defer(..) => true,
         Command::ChangeRegions(it) => matches!(it.change, RegionsChange::Report(..)),
         Command::ChangeRegistry(it) => matches!(it.change, RegistryChange::Report(..)),
         _ => ["Complete", "Revoke", "EndAttempt", "TooLarge", "RegisterNode", "RemoveNode"]

@@ -143,6 +143,8 @@ export const errors: Record<string, string> = {
   image_lost: "图片 {digest} 已丢失：没有节点存有副本；请重试其任务以重新生成",
   archived_image_unreadable: "无法读取已归档的图片 {digest}：{reason}",
   disk_reserve_reached: "此节点的磁盘即将写满，剩余空间已为日志预留；请释放空间或使用其他节点",
+  disks_full: "所有节点都没有可存放结果的磁盘空间；请释放空间或添加节点",
+  disk_share_reached: "磁盘即将写满，剩余空间已留给占用较少的租户；请删除部分任务或释放空间",
   image_store_full:
     "此节点的图片存储已满（{used_mb} / {limit_mb} MB），且没有可清除的已归档或已过期图片；请调高 jobs.image_store_mb_max，或等待任务归档或清除",
   artifact_unavailable: "可访问的节点都没有 {digest}；有 {unresponsive} 个节点没有响应",

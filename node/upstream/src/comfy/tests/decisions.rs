@@ -149,6 +149,11 @@ fn only_an_entry_without_errors_has_a_result() {
         let error = entry(status, message, output).manifest(&classes()).expect_err("no result");
         assert!(error.to_string().contains(expected), "{error}");
     }
+    for (number, cause) in [(28, Cause::Storage), (2, Cause::PresumedRequest)] {
+        let raised = raised.replace("no /a/b", &format!("[Errno {number}] text"));
+        let error = entry("error", &raised, file).manifest(&classes()).expect_err("no result");
+        assert_eq!(error.cause, cause, "{error}");
+    }
     assert!(history::parse(b"{}").expect("JSON").is_none());
     let error = content_of((StatusCode::OK, None), "a", FILE_BYTES_MAX - 1).expect_err("too large");
     assert!(error.is_final && error.to_string().contains("512 MiB together"), "{error}");

@@ -1,6 +1,7 @@
 //! Cancelled workflows, other clients, and servers that fail.
 
 use super::*;
+use atelier_testing::comfyui::MODEL;
 use axum::Router;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
@@ -164,4 +165,34 @@ async fn polling_decides_without_a_socket_and_a_lost_response_cancels_the_prompt
 
     fault.send_replace(("/system_stats", 401));
     worker.until_unfit("engine.upstream_key_file").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_probe_tells_a_bad_workflow_from_a_broken_server() {
+    let Some(server) = ComfyUi::start(Options::default()) else { return };
+    let worker = Worker::ready(settings(&server)).await;
+    worker.run(&graphs::failing(1, Fault::Raise)).await.expect_err("it fails");
+    worker.engine.probe().await.expect("the server is healthy");
+
+    let output = server.directory().join("output");
+    fs::remove_dir_all(&output).expect("the probe has saved a file");
+    fs::write(&output, "").expect("a file takes the folder's place");
+    worker.run(&graphs::plain(2)).await.expect_err("it cannot be saved");
+    worker.engine.probe().await.expect_err("the server is broken");
+
+    fs::remove_file(&output).expect("it is removed");
+    worker.check_works(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_model_that_has_vanished_is_waited_for_and_an_unknown_one_is_not() {
+    let Some(server) = ComfyUi::start(Options::default()) else { return };
+    let worker = Worker::ready(settings(&server)).await;
+    let catalog = worker.engine.pool().expect("it has a pool").catalog;
+    eventually("the catalog is read", || !catalog.borrow().is_empty()).await;
+
+    fs::remove_file(server.directory().join("models/checkpoints").join(MODEL)).expect("it goes");
+    for (model, cause) in [(MODEL, Cause::Storage), ("other.safetensors", Cause::Capacity)] {
+        check_error(worker.run(&graphs::needing_model(1, model)).await, cause, &[model]);
+    }
 }

@@ -1,0 +1,33 @@
+//! The canonical encoding of setbacks, awaited workers and disk space.
+
+use super::Encoder;
+use crate::setbacks::Setbacks;
+use crate::space::Space;
+use crate::state::State;
+
+impl Encoder {
+    pub(super) fn resilience(&mut self, state: &State) {
+        self.list(state.setbacks.iter(), |out, (job, setbacks)| {
+            let Setbacks { lost_leases, deferrals, workers, cause, error, failed_ms } = setbacks;
+            let cause = cause.map_or(0, |cause| cause as u64);
+            out.bytes(&job.to_bytes());
+            out.tags(&[(*lost_leases).into(), (*deferrals).into(), cause, *failed_ms]);
+            out.list(workers, |out, node| out.number(node.0));
+            out.text(error);
+        });
+
+        for workers in state.pools.values().flat_map(|pool| [&pool.contents, &pool.awaited]) {
+            self.list(workers.iter(), |out, (node, contents)| {
+                out.number(node.0);
+                out.bytes(&contents.0);
+            });
+        }
+
+        self.list(&state.cluster.space, |out, (node, Space { free_bytes, full_store_bytes })| {
+            out.number(node.0);
+            out.list(*free_bytes, Encoder::number);
+            out.list(*full_store_bytes, Encoder::number);
+        });
+        self.number(state.cluster.restored_ms);
+    }
+}
