@@ -2,9 +2,10 @@
 
 use atelier_proto::client::v1 as wire;
 use atelier_proto::line::Line;
+use atelier_proto::transfer::Transfer;
 use bytes::Bytes;
 use futures_util::stream;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, Status};
 
 use crate::balancer::Wish;
@@ -14,6 +15,7 @@ use crate::convert;
 use crate::error::{ArtifactError, Error};
 use crate::pool::Endpoint;
 use crate::service::{ATELIER, AtelierClient};
+use crate::transfer::stall_max;
 use crate::types::Artifact;
 
 /// Bytes of one message of a picture that is sent.
@@ -62,7 +64,7 @@ impl Client {
         let mut endpoint = self.pool().choose(Wish::Any, Instant::now());
         let mut refused: Vec<String> = Vec::new();
         loop {
-            let got = match self.stream(&budget, &endpoint, wanted).await {
+            let got = match self.download(&mut budget, &endpoint, wanted).await {
                 Ok(bytes) => check(bytes, &endpoint, wanted, checks_length),
                 Err(failure) => Got::Failure(failure),
             };
@@ -116,41 +118,54 @@ impl Client {
     /// # Cancel safety
     /// When dropped it may be kept for ten minutes.
     pub async fn put_artifact(&self, picture: impl Into<Bytes>) -> Result<Artifact, Error> {
-        let chunks = chunks_of(&picture.into());
+        let picture: Bytes = picture.into();
         let send = async |rpc: &mut AtelierClient<Line>, request: Request<Vec<_>>| {
             rpc.put_artifact(request.map(stream::iter)).await
         };
-        let reply = self.call(Kind::Repeatable("send the picture"), &ATELIER, send, chunks).await?;
-        convert::artifact(reply)
+        let (kind, file) =
+            (Kind::Repeatable("send the picture"), (chunks_of(&picture), picture.len()));
+        convert::artifact(self.send_file(kind, &ATELIER, send, file).await?)
     }
 
-    /// Reads at most one byte more than is wanted: enough to know that it is too long.
-    async fn stream(
+    async fn download(
         &self,
-        budget: &Budget,
+        budget: &mut Budget,
         endpoint: &Endpoint,
         wanted: &Artifact,
     ) -> Result<Vec<u8>, Failure> {
-        let address = endpoint.address.as_str();
-        let failed = |status: Status| Failure::new(address, &status);
-        let late = || Failure::timeout(address, self.options().attempt_timeout);
+        let (address, begun) = (endpoint.address.as_str(), Instant::now());
+        let stall_max = stall_max(budget, wanted.bytes);
         let mut request = Request::new(wire::GetArtifactRequest { digest: wanted.digest.clone() });
-        request.set_timeout(budget.left(Instant::now()));
+        // This limits only the time until the response begins.
+        request.set_timeout(budget.left(begun).max(stall_max));
+
+        let transfer = Transfer::default();
+        let line = transfer.over(endpoint.line.clone());
+        let rpc = Self::rpc(&Endpoint { line, ..endpoint.clone() });
         let _under_way = self.pool().begin(address);
-        let mut rpc = Self::rpc(endpoint);
-        let opened = timeout(budget.attempt(Instant::now()), rpc.get_artifact(request)).await;
-        let mut chunks = opened.map_err(|_| late())?.map_err(failed)?.into_inner();
-        let mut bytes = Vec::new();
-        loop {
-            let next = timeout(budget.attempt(Instant::now()), chunks.message()).await;
-            let Some(chunk) = next.map_err(|_| late())?.map_err(failed)? else { break };
-            bytes.extend_from_slice(&chunk.data);
-            if bytes.len() as u64 > wanted.bytes {
-                break;
-            }
-        }
-        Ok(bytes)
+        let read = Box::pin(read(rpc, request, wanted.bytes));
+        let read = transfer.unless_stalled(|| sleep(stall_max), read).await;
+
+        budget.extend(transfer.moved_at().saturating_duration_since(begun));
+        let read = read.ok_or_else(|| Failure::timeout(address, stall_max))?;
+        read.map_err(|status| Failure::new(address, &status))
     }
+}
+
+/// Stops after the first chunk beyond `bytes_max`, which shows that the artifact is too long.
+async fn read(
+    mut rpc: AtelierClient<Line>,
+    request: Request<wire::GetArtifactRequest>,
+    bytes_max: u64,
+) -> Result<Vec<u8>, Status> {
+    let mut chunks = rpc.get_artifact(request).await?.into_inner();
+    let mut bytes = Vec::new();
+    while bytes.len() as u64 <= bytes_max
+        && let Some(chunk) = chunks.message().await?
+    {
+        bytes.extend_from_slice(&chunk.data);
+    }
+    Ok(bytes)
 }
 
 /// Splits a file into the messages of an upload.

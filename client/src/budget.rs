@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Code, ConnectError, Status, TimeoutExpired};
 
+use crate::balancer::Wish;
 use crate::error::{Error, Tried};
 use crate::mutants::{self, Mutant};
 use crate::options::Options;
@@ -39,6 +40,16 @@ pub(crate) enum Kind {
     Repeatable(&'static str),
     /// Changes something each time; the words say what.
     Change(&'static str),
+}
+
+impl Kind {
+    /// Returns which node is asked first.
+    pub(crate) fn wish(self) -> Wish {
+        match self {
+            Kind::Read | Kind::Local => Wish::Any,
+            Kind::Submit(_) | Kind::Repeatable(_) | Kind::Change(_) => Wish::Leader,
+        }
+    }
 }
 
 /// One attempt that failed.
@@ -244,6 +255,11 @@ impl Budget {
     /// How long the next attempt may take.
     pub(crate) fn attempt(&self, now: Instant) -> Duration {
         self.attempt_timeout.min(self.left(now))
+    }
+
+    /// Gives back the time in which a transfer has made progress.
+    pub(crate) fn extend(&mut self, progressed: Duration) {
+        self.deadline += progressed;
     }
 
     /// How long the call may take yet.

@@ -353,11 +353,7 @@ impl Client {
         message: Q,
     ) -> Result<R, Error> {
         let budget = Budget::new(kind, self.options(), Instant::now());
-        let wish = match kind {
-            Kind::Read | Kind::Local => Wish::Any,
-            Kind::Submit(_) | Kind::Repeatable(_) | Kind::Change(_) => Wish::Leader,
-        };
-        self.call_from(self.choose(wish), budget, service, method, message).await
+        self.call_from(self.choose(kind.wish()), budget, service, method, message).await
     }
 
     /// The same, beginning at an endpoint and with what is left of a budget.

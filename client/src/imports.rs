@@ -62,7 +62,9 @@ impl Client {
         let send = async |rpc: &mut ImportsClient<Line>, request: Request<Vec<_>>| {
             rpc.import_parameters(request.map(stream::iter)).await
         };
-        Ok(convert(self.call(Kind::Local, &service, send, chunks_of(&file.into())).await?))
+        let file: Bytes = file.into();
+        let file = (chunks_of(&file), file.len());
+        Ok(convert(self.send_file(Kind::Local, &service, send, file).await?))
     }
 }
 

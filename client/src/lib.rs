@@ -75,6 +75,7 @@ mod served;
 mod service;
 mod settings;
 mod survey;
+mod transfer;
 mod types;
 mod upload;
 mod uploaded_image;

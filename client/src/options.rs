@@ -20,10 +20,11 @@ pub struct Options {
     /// and its node does not report its status within this time, another node is tried.
     pub connect_timeout: Duration,
     /// How long one node may take to respond before another is tried. Default: 10 s, which covers
-    /// an election.
+    /// an election. For a file, it limits only the time without progress.
     pub attempt_timeout: Duration,
     /// How long a request may take, including retries. Default: 30 s. It then fails with
-    /// [`crate::Error::Unavailable`] or [`crate::Error::UnknownOutcome`].
+    /// [`crate::Error::Unavailable`] or [`crate::Error::UnknownOutcome`]. The time in which a file
+    /// is being transferred does not count.
     pub deadline: Duration,
     /// How long a watch may take. Default: `None`, for no limit.
     pub watch_deadline: Option<Duration>,

@@ -120,6 +120,7 @@ impl Client {
         content: impl Into<Bytes>,
     ) -> Result<String, Error> {
         let mut rest: Bytes = content.into();
+        let bytes = rest.len();
         let data = rest.split_to(rest.len().min(CHUNK_BYTES));
         let first = wire::InputChunk { data, file_name: file_name.into(), tenant: tenant.into() };
         let mut chunks = vec![first];
@@ -130,7 +131,8 @@ impl Client {
         let send = async |rpc: &mut PoolsClient<Line>, request: Request<Vec<_>>| {
             rpc.put_input(request.map(stream::iter)).await
         };
-        Ok(self.call(Kind::Repeatable("upload the input"), &POOLS, send, chunks).await?.name)
+        let kind = Kind::Repeatable("upload the input");
+        Ok(self.send_file(kind, &POOLS, send, (chunks, bytes)).await?.name)
     }
 
     async fn send_workflow(

@@ -21,6 +21,7 @@ pub mod credentials;
 pub mod line;
 pub mod metadata;
 pub mod pieces;
+pub mod transfer;
 pub mod worker_token;
 
 /// The names of the client RPCs, which label their metrics on every transport.

@@ -1,8 +1,12 @@
+import io
+import os
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import httpx
 import pytest
+from PIL import Image
 
 import atelier_client as atelier
 from layout import SMALL, eventually
@@ -123,6 +127,34 @@ def test_a_watch_leaves_a_node_that_is(cluster, client, relay, monkeypatch, stat
         eventually(lambda: any("Last-Event-ID" in it.headers for it in second.requests))
     done.set()
     assert (call.result().count("queued"), call.result()[-1]) == (1, "completed")
+
+
+def noise():
+    file = io.BytesIO()
+    Image.frombytes("RGB", (200, 200), os.urandom(120_000)).save(file, "PNG")
+    return file.getvalue()
+
+
+def test_an_upload_may_take_any_time_while_its_node_responds(cluster, relay, monkeypatch):
+    def slowly(forward):
+        time.sleep(7)
+        return forward()
+
+    monkeypatch.setattr("atelier_client._retry._READ_TIMEOUT_S", 5)
+    slow = relay("/artifacts", slowly)
+    assert cluster.client([slow.url]).upload(noise()).digest
+    assert len(slow.sent("/artifacts")) == 1
+
+
+def test_an_upload_leaves_a_frozen_node(cluster, relay, monkeypatch):
+    def freeze(forward):
+        done.wait()
+        return forward()
+
+    monkeypatch.setattr("atelier_client._retry._READ_TIMEOUT_S", 1)
+    done, frozen, other = threading.Event(), relay("/", freeze), relay()
+    assert cluster.client([frozen.url, other.url]).upload(noise()).digest
+    done.set()
 
 
 @pytest.mark.parametrize("status", [404, 503])

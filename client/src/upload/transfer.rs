@@ -8,6 +8,7 @@ use std::time::Duration;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::models_client::ModelsClient;
 use atelier_proto::pieces;
+use atelier_proto::transfer::Transfer;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
@@ -23,7 +24,7 @@ use crate::models::MODELS;
 use crate::pool::{Endpoint, REGION_LABEL};
 use crate::service::{Method, Service};
 
-/// The limit of one request, which may wait while the node hashes gigabytes that it already has.
+/// How long a request may make no progress, while the node hashes gigabytes that it already has.
 /// Keep-alive pings detect a dead node much sooner.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 /// A failing node that has some of the data is retried for the deadline divided by this, because
@@ -121,9 +122,9 @@ impl<'a, P: FnMut(UploadProgress)> Upload<'a, P> {
         let mut bytes = total_bytes.saturating_sub(lacking);
         self.report(endpoint, bytes, total_bytes);
 
-        let client = self.client;
+        let (client, transfer) = (self.client, Transfer::default());
         let mut sent = stream::iter(missing)
-            .map(|piece: Piece| piece.send(client, endpoint))
+            .map(|piece: Piece| piece.send(client, endpoint, transfer.next()))
             .buffered(PIECES_IN_FLIGHT);
         while let Some(piece_bytes) = sent.next().await {
             bytes += piece_bytes?;
@@ -183,12 +184,18 @@ impl Piece {
     }
 
     /// Sends it, and returns its length.
-    async fn send(self, client: &Client, endpoint: &Endpoint) -> Result<u64, Interruption> {
+    async fn send(
+        self,
+        client: &Client,
+        endpoint: &Endpoint,
+        transfer: Transfer,
+    ) -> Result<u64, Interruption> {
         let data = self.file.file.clone().read(self.index).await?.into();
         let message =
             wire::PutPieceRequest { digest: self.file.digest.clone(), piece: self.index, data };
+        let limit = (&transfer, REQUEST_TIMEOUT);
         let put =
-            client.attempt(endpoint, REQUEST_TIMEOUT, &MODELS, ModelsClient::put_piece, message);
+            client.attempt_transfer(endpoint, limit, &MODELS, ModelsClient::put_piece, message);
         let Err(failure) = put.await else {
             return Ok(self.bytes());
         };

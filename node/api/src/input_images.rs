@@ -24,13 +24,13 @@ use atelier_imaging::{self as imaging, INPUT_PIXELS_MAX, INPUT_SIDE_MAX, INPUT_S
 use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
+use atelier_proto::transfer::patience;
 use atelier_state::Digest;
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
 use image::RgbImage;
 use renew::SentUploads;
 use std::sync::Arc;
-use std::time::Duration;
 pub(crate) use store::Uploader;
 use tonic::{Code, Status};
 
@@ -38,8 +38,6 @@ use tonic::{Code, Status};
 const PICTURE_BYTES_MAX: usize = ARTIFACT_BYTES_MAX;
 /// Bytes of an upload that is stored whole. It reaches an engine in one frame with two more images.
 const WHOLE_BYTES_MAX: usize = 48_000_000;
-/// For the next piece of a picture that comes in pieces; then the call is refused.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Why bytes are no picture to begin from; the text is for whoever sent them.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -158,10 +156,11 @@ impl Inputs {
         mut chunks: impl Stream<Item = Result<Bytes, Status>> + Unpin,
         too_large: fn(usize) -> Message,
     ) -> Result<Bytes, Status> {
-        let mut bytes = BytesMut::new();
+        let (mut bytes, begun) = (BytesMut::new(), self.clock.now());
         loop {
-            let Some(chunk) = self.clock.timeout(SILENCE_MAX, chunks.next()).await else {
-                let text = errors::image_upload_timeout(SILENCE_MAX.as_secs(), bytes.len());
+            let wait = patience(bytes.len() as u64, self.clock.now().saturating_sub(begun));
+            let Some(chunk) = self.clock.timeout(wait, chunks.next()).await else {
+                let text = errors::image_upload_timeout(wait.as_secs(), bytes.len());
                 return Err(text.status(Code::DeadlineExceeded));
             };
             let Some(chunk) = chunk else { return Ok(bytes.freeze()) };

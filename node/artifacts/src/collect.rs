@@ -5,8 +5,35 @@ use super::models::blocking;
 use super::{Artifacts, until};
 use atelier_ports::blob_store::ShelfError;
 use atelier_state::job::Digest;
-use std::collections::BTreeSet;
+use atelier_state::{FencingToken, JobId, State};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How much longer the files are kept that a running job may have stored. A result is named only
+/// when its last file has arrived, which takes long on a slow link.
+pub const RUNNING_JOB_GRACE: Duration = Duration::from_secs(6 * 60 * 60);
+
+/// When the running leases began, as far as collections have seen it.
+#[derive(Debug, Default)]
+pub(crate) struct LeaseAges {
+    observed_at: Option<Duration>,
+    /// The last time at which each did not exist yet; `None` if it is older than this process.
+    absent_at: BTreeMap<(JobId, FencingToken), Option<Duration>>,
+}
+
+impl LeaseAges {
+    /// Returns an upper bound for the age of the oldest lease, or [`RUNNING_JOB_GRACE`] if less.
+    fn oldest(&mut self, state: &State, now: Duration) -> Duration {
+        let before = self.observed_at.replace(now);
+        let leases = state.leases().map(|(job, lease)| (job, lease.token));
+        let absent_at = |lease| (lease, self.absent_at.get(&lease).copied().unwrap_or(before));
+        self.absent_at = leases.map(absent_at).collect();
+
+        let age = |at: &Option<Duration>| at.map_or(Duration::MAX, |at| now.saturating_sub(at));
+        self.absent_at.values().map(age).max().unwrap_or_default().min(RUNNING_JOB_GRACE)
+    }
+}
 
 impl Artifacts {
     /// Deletes the unneeded images that are old enough, and returns how many. It does nothing while
@@ -18,7 +45,10 @@ impl Artifacts {
         if !self.parts.status.borrow().follows_closely() {
             return Ok(0);
         }
-        let unused = self.without_needed(self.old_images().await?, Care::Retained).await;
+        let oldest_lease = self.lease_ages.lock().oldest(&self.state(), self.parts.clock.now());
+        let age_min = self.settings.unnamed_kept + oldest_lease;
+
+        let unused = self.without_needed(self.old_images(age_min).await?, Care::Retained).await;
         if unused.is_empty() {
             return Ok(0);
         }
@@ -26,7 +56,7 @@ impl Artifacts {
         // Asking took time, in which a job may have been accepted or an image stored again.
         let unused = self.without_needed(unused, Care::Retained).await;
         let mut deleted = 0;
-        for digest in &unused & &self.old_images().await? {
+        for digest in &unused & &self.old_images(age_min).await? {
             if self.state().artifact_holders(&digest).is_none() {
                 self.parts.shelf.remove(digest).await?;
                 deleted += 1;
@@ -35,9 +65,9 @@ impl Artifacts {
         Ok(deleted)
     }
 
-    async fn old_images(&self) -> Result<BTreeSet<Digest>, ShelfError> {
+    async fn old_images(&self, age_min: Duration) -> Result<BTreeSet<Digest>, ShelfError> {
         let stored = self.parts.shelf.list().await?.into_iter();
-        Ok(stored.filter(|(_, age)| *age >= self.settings.unnamed_kept).map(|it| it.0).collect())
+        Ok(stored.filter(|(_, age)| *age >= age_min).map(|it| it.0).collect())
     }
 
     /// Removes from a set what the state needs with at least this care.

@@ -28,6 +28,7 @@ mod wire;
 
 pub use archive::{ArchivedImage, IMAGE_COPIES_MAX, OldIndex, image_index, tenant_segment};
 pub use cache::CacheUsage;
+pub use collect::RUNNING_JOB_GRACE;
 pub use directory::DirectoryShelf;
 pub use inventory::InventoryService;
 pub use uploads::{UPLOAD_TENANT, UploadError, UploadUsage};
@@ -181,6 +182,7 @@ pub struct Artifacts {
     cache: Option<Arc<Cache>>,
     // A leader has been known for at least one collection interval.
     has_stable_leader: AtomicBool,
+    lease_ages: Mutex<collect::LeaseAges>,
     is_at_reserve: AtomicBool,
     // Where the next copies begin, so that they spread.
     rotation: AtomicUsize,
@@ -218,6 +220,7 @@ impl Artifacts {
             bucket,
             cache,
             has_stable_leader,
+            lease_ages: Mutex::default(),
             is_at_reserve: AtomicBool::new(false),
             rotation,
             peers,

@@ -10,8 +10,8 @@
 
 use crate::wire::CHUNK_BYTES;
 use atelier_net::channel_pool::Lines;
-use atelier_ports::{Clock, Purpose};
-use atelier_proto::peer::v1::{FetchArtifactRequest, FindArtifactsRequest};
+use atelier_ports::Clock;
+use atelier_proto::peer::v1::FindArtifactsRequest;
 use std::time::Duration;
 use tonic::Code;
 
@@ -21,8 +21,6 @@ pub(crate) const STALL_MAX: Duration = Duration::from_secs(60);
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
 /// For a peer that has answered a probe. The transfer itself may delay the next ones.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Less than half of the idle time after which a node pings its callers.
-const ACTIVITY_EVERY: Duration = Duration::from_secs(3);
 
 /// Returns how long the slowest transfer takes that never stalls, with its reply.
 pub(crate) fn time_at_floor(bytes: u64) -> Duration {
@@ -34,8 +32,6 @@ pub(crate) struct Probe<'a> {
     pub(crate) clock: &'a (dyn Clock + 'static),
     pub(crate) lines: &'a Lines,
     pub(crate) address: &'a str,
-    /// The connection of the transfer.
-    pub(crate) purpose: Purpose,
     /// If it names a blob, the peer's disk must respond too.
     pub(crate) question: FindArtifactsRequest,
     /// For the first answer.
@@ -49,25 +45,12 @@ impl Probe<'_> {
             biased;
             outcome = transfer => Some(outcome),
             () = self.until_silent() => None,
-            () = self.prevent_pings() => None,
         }
     }
 
     /// Asks once.
     pub(crate) async fn is_answered(&self) -> bool {
         self.clock.timeout(self.timeout, self.ask()).await == Some(true)
-    }
-
-    /// Sends trivial requests on the transfer's connection. A peer that receives none sends a ping,
-    /// which waits behind the file in its buffers, and then closes the connection as dead.
-    async fn prevent_pings(&self) {
-        loop {
-            self.clock.sleep(ACTIVITY_EVERY).await;
-            let Ok(mut peer) = self.lines.peer(self.address, self.purpose) else { return };
-            let cluster = self.question.cluster.clone();
-            let absent = FetchArtifactRequest { cluster, digest: vec![0; 32].into() };
-            self.clock.timeout(ACTIVITY_EVERY, Box::pin(peer.get_artifact(absent))).await;
-        }
     }
 
     async fn until_silent(&self) {

@@ -179,17 +179,17 @@ impl Artifacts {
         if self.uploads.next_recount.try_lock().is_ok_and(|next| next.is_none()) {
             self.recount_uploads().await;
         }
-        let reserved: Result<_, UploadError> = attempt(self.upload_space().await);
+        let reserved: Result<_, UploadError> = attempt(self.upload_space(tenant).await);
         if reserved.is_ok() {
             return reserved;
         }
         self.recount_uploads().await;
-        attempt(self.upload_space().await).inspect_err(|_| {
+        attempt(self.upload_space(tenant).await).inspect_err(|_| {
             self.uploads.refused.fetch_add(1, Ordering::Relaxed);
         })
     }
 
-    async fn upload_space(&self) -> Space {
+    async fn upload_space(&self, tenant: &str) -> Space {
         let state = self.state();
         let setting = match state.settings().uploads_tenant_bytes_max() {
             // Below its level, nobody could raise the default.
@@ -206,7 +206,10 @@ impl Artifacts {
         if let Some(store) = self.usage() {
             let fixed = store.bytes.saturating_sub(self.uploads.evictable.load(Ordering::Relaxed));
             space.size = space.size.min(store.bytes_max);
-            space.free = space.free.min(store.bytes_max.saturating_sub(fixed));
+
+            // A store that others have filled still admits this tenant's jobs, which need inputs.
+            let margin = if state.free_space().is_minor(tenant) { store.bytes_max / 4 } else { 0 };
+            space.free = space.free.min(store.bytes_max.saturating_sub(fixed).max(margin));
         }
         space
     }

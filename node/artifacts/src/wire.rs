@@ -146,7 +146,6 @@ impl Artifacts {
             clock: &*self.parts.clock,
             lines: &self.parts.lines,
             address: &peer.address,
-            purpose: Purpose::Artifact,
             question: self.question([digest].into_iter()),
             timeout: self.settings.call,
         }

@@ -12,6 +12,7 @@ use atelier_api::messages::Message;
 use atelier_api::{Principal, RequestContext, Trace, tenant_for};
 use atelier_auth::Identity;
 use atelier_ports::traces::Context;
+use atelier_proto::transfer::{SILENCE_MAX, patience};
 use axum::body::{Body, HttpBody};
 use axum::extract::{ConnectInfo, FromRequestParts, Request};
 use axum::http::request::Parts;
@@ -20,7 +21,6 @@ use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
 /// Bytes of a body that describes a picture. A longer one is refused with 413: the longest prompt is
 /// a hundredth of it.
@@ -34,10 +34,6 @@ pub const SMALL_BYTES: usize = 64 * 1024;
 pub const BODIES_MIB_MAX: usize = 512;
 /// What a client sends of a body at least, or it gives way where others wait.
 pub const BYTES_A_SECOND: u64 = 64 * 1024;
-/// For a body to arrive, 64 MiB over a slow line; then the call is refused with 408.
-const BODY_MAX: Duration = Duration::from_secs(300);
-/// For the next bytes of one; then the same.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// What a key begins with that was made of a proxy's id.
 const BY_PROXY: &str = "request:";
 /// Digits of a caller's name: enough that two callers do not meet.
@@ -159,11 +155,7 @@ impl HttpRequest {
             let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return Err(Problem::new(status, "unsupported_encoding", text));
         }
-        let read = gather(http, call.open.as_ref(), body, bytes_max);
-        let Some(read) = http.gateway.clock().timeout(BODY_MAX, read).await else {
-            return Err(late(messages::body_timeout(BODY_MAX.as_secs())));
-        };
-        let (body, room) = read?;
+        let (body, room) = gather(http, call.open.as_ref(), body, bytes_max).await?;
         if crate::large_request::must_yield(body.len() as u64) {
             tokio::task::yield_now().await;
         }
@@ -292,9 +284,14 @@ async fn gather(
     let caller = open.map_or("", |open| &open.caller);
     let mut room: Option<Share> = None;
     let mut sending = [open.map(|open| http.sender(&http.slow, &open.place, open)), None];
+    let (clock, begun) = (http.gateway.clock(), http.gateway.clock().now());
     loop {
-        let Some(frame) = http.gateway.clock().timeout(SILENCE_MAX, frames.next()).await else {
-            return Err(late(messages::body_stalled(SILENCE_MAX.as_secs(), bytes.len())));
+        let wait = patience(bytes.len() as u64, clock.now().saturating_sub(begun));
+        let Some(frame) = clock.timeout(wait, frames.next()).await else {
+            return Err(late(match wait {
+                SILENCE_MAX => messages::body_stalled(wait.as_secs(), bytes.len()),
+                _ => messages::body_timeout(clock.now().saturating_sub(begun).as_secs()),
+            }));
         };
         let Some(frame) = frame else { return Ok((bytes.freeze(), room)) };
         let frame = frame.map_err(|error| {

@@ -1,7 +1,10 @@
 //! The HTTP/2 settings of a node's gRPC server.
 
+use socket2::SockRef;
 use std::time::Duration;
+use tokio::net::TcpListener;
 use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
 
 /// Bytes under way on one stream.
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
@@ -12,8 +15,21 @@ const CONNECTION_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
 const STREAMS_MAX: u32 = 4_096;
 /// A connection is asked for a sign of life this often.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// A connection that gives none for this long is dropped.
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A connection that gives none for this long is dropped. On a slow link, the ping waits behind
+/// megabytes of a download.
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(300);
+/// A connection on which TCP delivers nothing for this long, not even the ping, is dropped sooner.
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(15);
+
+/// Accepts the connections of a gRPC server.
+#[must_use]
+pub fn grpc_incoming(listener: TcpListener) -> TcpIncoming {
+    // Accepted sockets inherit it.
+    if let Err(error) = SockRef::from(&listener).set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX)) {
+        tracing::warn!(%error, "cannot set the TCP timeout of gRPC connections");
+    }
+    TcpIncoming::from(listener).with_nodelay(Some(true))
+}
 
 /// A gRPC server with the bounds of a peer's, for whoever lets it serve connections of his own.
 #[must_use]

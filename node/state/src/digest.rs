@@ -36,6 +36,16 @@ const DOMAIN_THIRD: &[u8] = b"atelier-state 3";
 const DOMAIN_FOURTH: &[u8] = b"atelier-state 4";
 const DOMAIN: &[u8] = b"atelier-state 5";
 
+fn domain(level: u32) -> &'static [u8] {
+    match level {
+        ..features::SETTINGS => DOMAIN_FIRST,
+        features::SETTINGS..features::TRACESTATE => DOMAIN_SECOND,
+        features::TRACESTATE => DOMAIN_THIRD,
+        features::JOB_MODEL..features::MODEL_REGISTRY => DOMAIN_FOURTH,
+        features::MODEL_REGISTRY.. => DOMAIN,
+    }
+}
+
 impl State {
     /// Returns the digest of the state's canonical encoding: equal states have equal digests on
     /// every machine.
@@ -45,13 +55,7 @@ impl State {
         let level = self.features.0;
         let is_whole = self.has_level_2();
         let mut encoder = Encoder { hasher: blake3::Hasher::new(), is_whole, level };
-        encoder.bytes(match level {
-            ..features::SETTINGS => DOMAIN_FIRST,
-            features::SETTINGS..features::TRACESTATE => DOMAIN_SECOND,
-            features::TRACESTATE => DOMAIN_THIRD,
-            features::JOB_MODEL..features::MODEL_REGISTRY => DOMAIN_FOURTH,
-            features::MODEL_REGISTRY.. => DOMAIN,
-        });
+        encoder.bytes(domain(level));
         encoder.number(self.applied.0);
         encoder.number(self.submit_sequence);
         encoder.number(self.forgotten);

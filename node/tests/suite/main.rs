@@ -58,6 +58,7 @@ mod rollout;
 mod served;
 mod single_node;
 mod sites;
+mod slow_link;
 mod slow_worker;
 mod steady;
 mod storage;

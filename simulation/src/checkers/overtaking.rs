@@ -17,14 +17,13 @@ const AGEING: &str = "queue.ageing_jobs=";
 /// Where no operator has set it.
 const AGEING_DEFAULT: u64 = 1_000;
 
-/// Whether a round may pass over a job: it has one attempt left, and has failed on a node that the
-/// round gives a lease.
+/// Whether a round may pass over a job: it has failed on a node that the round gives a lease.
 pub(crate) fn awaits_another_node(job: &Job, round: &[Command]) -> bool {
     let has_failed_there = |command: &Command| match command.action() {
         Command::Assign(assign) => job.attempts.iter().any(|attempt| attempt.node == assign.node),
         _ => false,
     };
-    job.attempts.len() + 1 == job.submit.attempts_max as usize && round.iter().any(has_failed_there)
+    round.iter().any(has_failed_there)
 }
 
 /// Counts leases, and remembers since when each job waits.

@@ -152,6 +152,8 @@ impl Replay {
         passed.retain(|id| {
             self.state.job(*id).is_none_or(|job| !awaits_another_node(job, &entry.commands))
         });
+        // So does a deferred job, which also leaves half of the leases to others.
+        passed.retain(|id| self.state.setbacks(*id).is_none_or(|it| it.deferrals == 0));
         // A job that was leased before waits until an offered slot is free, while later ones take others.
         if self.offering.iter().any(|node| self.state.node(*node).is_some()) {
             passed.retain(|id| self.state.job(*id).is_none_or(|job| job.leases == 0));

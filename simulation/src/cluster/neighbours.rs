@@ -24,8 +24,7 @@ use atelier_fleet::client::RemoteWorker;
 use atelier_peer::peer::Peer;
 use atelier_ports::Log;
 use atelier_ports::tasks::Group;
-use atelier_state::queues::QueueCounts;
-use atelier_state::{NodeId, Phase, State};
+use atelier_state::{Job, NodeId, Phase, State};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -242,7 +241,8 @@ impl<'a> Neighbour<'a> {
         }
     }
 
-    /// Starts a worker of the pool, and checks that the backup's unfinished workflows end on it.
+    /// Starts a worker of the pool, and checks that the backup's unfinished workflows end on it. Those
+    /// whose model it lacks may wait for another worker.
     async fn finish_workflows(&self, backup: &State) -> Result<(), String> {
         let unfinished = backup.jobs().filter(|(_, it)| !it.phase.is_terminal());
         let unfinished = unfinished.filter(|(_, it)| it.submit.is_workflow()).map(|(id, _)| *id);
@@ -259,8 +259,17 @@ impl<'a> Neighbour<'a> {
         let hardware = Hardware::new(machine, &shape, &setup, None, self.hardware.clock.clone());
         let dial = SimulatedDial { network: self.network.clone(), from: address(machine) };
         let (parts, options) = hardware.worker(1, Arc::new(dial));
+        let models = shape.pool_models(machine);
+        let is_settled = |state: &State, job: &Job| {
+            let is_awaiting = state.pool(POOL).is_some_and(|pool| !pool.awaited.is_empty());
+            let lacks_model =
+                self.context.workflow(job.id()).is_none_or(|it| !models.contains(&it.model));
+            job.phase.is_terminal() || (is_awaiting && lacks_model)
+        };
         let ended = |_| async {
-            self.state().filter(|it| it.queue_counts(Some(POOL)) == QueueCounts::default())
+            self.state().filter(|state| {
+                unfinished.iter().filter_map(|id| state.job(*id)).all(|job| is_settled(state, job))
+            })
         };
         let work = async {
             let worker =
@@ -270,8 +279,9 @@ impl<'a> Neighbour<'a> {
             state.ok_or("its unfinished workflows do not end".to_owned())
         };
         let state = self.group.member(work).await?;
-        let mut jobs = unfinished.iter().filter_map(|id| state.job(*id));
-        jobs.try_for_each(|job| check_restored(self.context, job, shape.pool_models(machine)))
+        let jobs = unfinished.iter().filter_map(|id| state.job(*id));
+        let mut ended = jobs.filter(|job| job.phase.is_terminal());
+        ended.try_for_each(|job| check_restored(self.context, job, models))
     }
 
     /// Keeps other results under the ids of the live cluster's, and backs up until retention applies.

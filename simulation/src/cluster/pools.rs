@@ -250,7 +250,7 @@ pub(super) async fn judge(context: &Context) -> Result<(), Broken> {
 }
 
 impl Context {
-    fn workflow(&self, job: JobId) -> Option<Workflow> {
+    pub(in crate::cluster) fn workflow(&self, job: JobId) -> Option<Workflow> {
         self.plan.workflows().find(|workflow| workflow.job() == number_in_state(job))
     }
 }

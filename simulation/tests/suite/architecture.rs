@@ -29,7 +29,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("storage", "ports state", ""),
     ("raft", "codec ports proto state storage", "net testing"),
     ("upstream", "engine files net openai ports proto state workflow", "testing"),
-    ("artifacts", "engine files net ports proto state", ""),
+    ("artifacts", "engine files net ports proto state", "testing"),
     ("backup", "artifacts blobs engine files ports proto raft state storage workflow", "net"),
     ("cluster", "artifacts codec engine imaging net ports proto state workflow", ""),
     ("fleet", "artifacts cluster codec engine net ports proto state workflow", ""),

@@ -34,7 +34,7 @@ fn a_plan_that_collects_faster_than_its_faults_allow_is_refused() {
 
 #[test]
 fn many_seeds_are_busy_and_some_replace_every_node() {
-    let busy = Vec::from_iter((1..=100).map(Plan::of).filter(|plan| plan.shape.busy.is_some()));
+    let busy = Vec::from_iter((1..=140).map(Plan::of).filter(|plan| plan.shape.busy.is_some()));
     let replaces_all = |plan: &&Plan| {
         plan.acts.iter().filter(|act| matches!(act.kind, ActKind::Replace { .. })).count() == 3
     };

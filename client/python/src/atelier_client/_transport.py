@@ -5,7 +5,7 @@ import os
 import ssl
 import weakref
 from collections.abc import AsyncIterator, Coroutine
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, suppress
 from typing import Any
 
 import httpx
@@ -17,6 +17,11 @@ from ._runtime import clean_up
 
 _IDLE_CONNECTIONS_MAX = 32
 _INTERRUPT_DELAY_S_MAX = 10.0
+_SMALL_BODY_BYTES_MAX = 32 * 1024
+# A node refuses an upload that falls so far behind this rate.
+_UPLOAD_BYTES_PER_S_MIN = 4096
+_UPLOAD_LAG_S_MAX = 300.0
+_PROBE_PAUSE_S = 1.0
 _JSON = "application/json"
 
 
@@ -79,15 +84,48 @@ class Transport:
     ) -> AsyncIterator[httpx.Response]:
         """Makes one attempt, and yields its response before the body is read."""
         url = f"{attempts.url}/api/v1{path}"
-        async with self._pool().stream(
-            method, url, timeout=attempts.timeout, **options
-        ) as response:
+        request = self._pool().build_request(method, url, timeout=attempts.timeout, **options)
+        is_large = len(request.content) > _SMALL_BODY_BYTES_MAX
+        sent = self._upload(attempts, request) if is_large else self._send(request)
+
+        async with aclosing(await sent) as response:
             media_type = response.headers.get("Content-Type", "")
             if not response.is_success or not media_type.startswith(expect):
                 await response.aread()
                 raise from_response(response)
             self.nodes.is_verified = True
             yield response
+
+    async def _send(self, request: httpx.Request) -> httpx.Response:
+        return await self._pool().send(request, stream=True)
+
+    async def _upload(self, attempts: Attempts, request: httpx.Request) -> httpx.Response:
+        """Sends a large body, for as long as its node responds to other requests.
+
+        Buffers hide the progress from the sender, so it is the node that ends a stalled upload.
+        """
+        longest_s = _UPLOAD_LAG_S_MAX + len(request.content) / _UPLOAD_BYTES_PER_S_MIN
+        request.extensions["timeout"].update(read=longest_s, write=longest_s)
+
+        upload = asyncio.create_task(self._send(request))
+        watchdog = asyncio.create_task(self._until_unresponsive(attempts))
+        try:
+            await asyncio.wait([upload, watchdog], return_when=asyncio.FIRST_COMPLETED)
+            if upload.done():
+                return upload.result()
+            raise httpx.ReadTimeout("the node has stopped responding", request=request)
+        finally:
+            upload.cancel()
+            watchdog.cancel()
+
+    async def _until_unresponsive(self, attempts: Attempts) -> None:
+        timeout = httpx.Timeout(attempts.timeout.read)
+        with suppress(httpx.TimeoutException):
+            while True:
+                await asyncio.sleep(_PROBE_PAUSE_S)
+                # The upload notices a node that has closed its connections by itself.
+                with suppress(httpx.NetworkError, httpx.ProtocolError, httpx.ProxyError):
+                    await self._pool().get(f"{attempts.url}/livez", timeout=timeout)
 
     async def close(self) -> None:
         """Closes the connections. Later requests, such as an image's, leave none open."""

@@ -67,19 +67,6 @@ impl Context {
         self.client_with(Options { previews: true, ..self.patience() })
     }
 
-    /// A client for sending images of so many bytes, which gives a slow uplink its time.
-    pub(crate) fn uploading_client(&self, bytes: u64) -> Result<Client, Failure> {
-        const BYTES_PER_SECOND_MIN: u64 = 50_000;
-        let (sending, usual) = (Duration::from_secs(bytes / BYTES_PER_SECOND_MIN), self.patience());
-        self.client_with(Options {
-            deadline: self.connection.timeout.unwrap_or(usual.deadline + 2 * sending),
-            attempt_timeout: usual.attempt_timeout + sending,
-            // A ping waits behind the data.
-            keep_alive_timeout: usual.keep_alive_timeout + sending.min(Duration::from_secs(30)),
-            ..usual
-        })
-    }
-
     fn patience(&self) -> Options {
         let timeout = self.connection.timeout;
         Options {

@@ -9,7 +9,6 @@ use tokio::time::Instant;
 use super::args::GenerateArgs;
 use super::import;
 use super::inputs::InputImages;
-use super::options::JobOptions;
 use super::pause_notice::{NO_WORKER, Waiting, told_while};
 use super::stall;
 use super::timeline::Timeline;
@@ -33,7 +32,7 @@ pub(crate) async fn run(context: &Context, mut args: GenerateArgs) -> Result<Exi
     let request = args.wanted.request(&prompt);
     context.say_on_interrupt(format!("submit it again with --job-id {}", request.get_job_id()));
     if args.no_wait {
-        let request = with_inputs(context, &client, request, &args.wanted).await?;
+        let request = InputImages::new(&args.wanted).attach(&client, request, &args.wanted).await?;
         return submit(context, &client, &request).await;
     }
     if args.output.as_deref() == Some(Path::new(STDOUT)) && args.wanted.images > 1 {
@@ -45,7 +44,7 @@ pub(crate) async fn run(context: &Context, mut args: GenerateArgs) -> Result<Exi
         check_picture(output)?;
     }
     let mut previews = args.preview.map(Previews::to).transpose()?;
-    let request = with_inputs(context, &client, request, &args.wanted).await?;
+    let request = InputImages::new(&args.wanted).attach(&client, request, &args.wanted).await?;
     let mut timeline = Timeline::new(Instant::now());
     let progress = Progress::new(&context.line);
     progress.say(&format!("submitting job {}", request.get_job_id()));
@@ -61,21 +60,6 @@ pub(crate) async fn run(context: &Context, mut args: GenerateArgs) -> Result<Exi
     drop(progress);
     let timeline = timeline.finish(Instant::now());
     deliver(context, args.output, &job, &images, accepted.duplicate, Some(&timeline))
-}
-
-/// Uploads a job's images. Large ones get a client with longer timeouts.
-async fn with_inputs(
-    context: &Context,
-    client: &Client,
-    request: JobRequest,
-    options: &JobOptions,
-) -> Result<JobRequest, Failure> {
-    const SMALL_BYTES_MAX: u64 = 250_000;
-    let files = [&options.image, &options.mask, &options.named.control_image].into_iter().flatten();
-    let bytes = files.filter_map(|path| path.metadata().ok()).map(|file| file.len()).max();
-    let large = bytes.filter(|bytes| *bytes > SMALL_BYTES_MAX);
-    let uploading = large.map(|bytes| context.uploading_client(bytes)).transpose()?;
-    InputImages::new(options).attach(uploading.as_ref().unwrap_or(client), request, options).await
 }
 
 /// Waits for a job that was just submitted, and shows its progress and its warnings.

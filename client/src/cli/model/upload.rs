@@ -13,8 +13,6 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::size;
 
-/// On a slow link a ping waits behind megabytes of data.
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Without a terminal, the most lines of progress for one stage.
 const LINES_MAX: u64 = 10;
 /// The feature level of a new cluster, until its leader has heard from every voter.
@@ -50,12 +48,8 @@ pub(crate) async fn client(
 ) -> Result<Client, Failure> {
     context.say_on_interrupt(RESUME.to_owned());
     let deadline = context.connection.timeout.unwrap_or(PATIENCE_CHANGE);
-    let client = context.client_with(Options {
-        deadline,
-        keep_alive_timeout: KEEP_ALIVE_TIMEOUT,
-        leader_confirmed: true,
-        ..Options::default()
-    })?;
+    let client =
+        context.client_with(Options { deadline, leader_confirmed: true, ..Options::default() })?;
     let start = Instant::now();
     while client.models().await.map_err(refused)?.features == FORMING_LEVEL {
         if start.elapsed() >= deadline {

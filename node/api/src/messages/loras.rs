@@ -8,7 +8,7 @@ crate::message_catalog! {
     pub(crate) lora_uploads_busy(limit) =
         "this node is already receiving {limit} LoRAs, which is its limit; retry later";
     pub(crate) lora_upload_too_slow(seconds, bytes) =
-        "less than 4 MiB of the file arrived in {seconds} s, after {bytes} bytes; upload it \
+        "the upload has stalled after {bytes} bytes in {seconds} s; upload the file \
          again, or use `atelier lora add`, which resumes";
     pub(crate) lora_upload_broken(bytes, expected) =
         "the upload ended after {bytes} of {expected} bytes; upload the file again";

@@ -2,7 +2,7 @@
 
 use super::Models;
 use crate::stall::Probe;
-use atelier_ports::{Line, Purpose};
+use atelier_ports::Line;
 use atelier_proto::peer::v1::FindArtifactsRequest;
 use atelier_proto::peer::v1::files_client::FilesClient;
 use atelier_state::roster::NodeId;
@@ -55,14 +55,8 @@ impl Models {
         let question =
             FindArtifactsRequest { cluster: self.parts.cluster.clone(), ..Default::default() };
         let clock = &*self.parts.clock;
-        let probe = Probe {
-            clock,
-            lines: &self.parts.lines,
-            address,
-            purpose: Purpose::Model,
-            question,
-            timeout: PROBE_TIMEOUT,
-        };
+        let probe =
+            Probe { clock, lines: &self.parts.lines, address, question, timeout: PROBE_TIMEOUT };
 
         match probe.during(Box::pin(clock.timeout(timeout, request))).await {
             Some(Some(response)) => response.map(Response::into_inner),

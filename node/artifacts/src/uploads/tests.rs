@@ -106,6 +106,18 @@ async fn a_tenant_gets_a_quarter_of_the_store_until_its_uploads_are_collected() 
 }
 
 #[tokio::test]
+async fn a_store_that_one_tenants_results_fill_takes_the_inputs_of_another() {
+    let node = Node::new();
+    node.submit(JobId(1), Digest([1; 32]));
+    node.succeed(JobId(1));
+    node.artifacts.put(vec![0; STORE_BYTES as usize].into()).await.expect("a result is stored");
+
+    let workflow = || Bytes::from_static(b"{}");
+    assert_eq!(node.artifacts.keep_upload("a", workflow()).await, Err(UploadError::NoSpace));
+    node.artifacts.keep_upload("b", workflow()).await.expect("it has stored nothing");
+}
+
+#[tokio::test]
 async fn many_tenants_together_leave_half_of_the_store() {
     let node = Node::new();
     let mut last = Ok(Digest([0; 32]));

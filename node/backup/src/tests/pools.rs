@@ -65,10 +65,11 @@ async fn a_restore_keeps_a_pool_its_catalog_and_its_unfinished_jobs() {
     world.log.apply(&[Command::pools(PoolChange::ReportCatalog(NodeId(2), catalog))]);
     let lease =
         |job| lease_in_pool(&world.log, job, Protocol::ComfyUi, workflow(digests[0], digests[1]));
-    let ((running, _), (job, token)) = (lease(1), lease(2));
+    let (job, token) = lease(2);
     let fail = Fail { job, token, error: "no model".to_owned(), permanent: false, finished_ms: 1 };
     assert_eq!(world.log.apply(&[Command::TooLarge(fail, 0)]).replies, [Reply::Done]);
     assert_eq!(world.backups.parts.artifacts.collect().await, Ok(1), "only the unnamed one");
+    let (running, _) = lease(1);
 
     let backup = Backup::open(&world.back_up().await.place, "test").expect("whole");
     assert_eq!(backup.state.declined_count(job), 1);

@@ -251,12 +251,7 @@ async fn draw(
 
     // The probe that may follow needs the engine.
     drop(drawn);
-    let result = match result {
-        Ok(outputs) => Ok(outputs),
-        Err(error) => Err(verdict::judge(parts, assignment, orders, error).await),
-    };
-    parts.health.record_attempt(assignment.job, &result, stopwatch);
-    result
+    verdict::record(parts, assignment, orders, result, stopwatch).await
 }
 
 /// Rejects the result of another model than the lease names.

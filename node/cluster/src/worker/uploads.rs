@@ -4,12 +4,12 @@
 //! worker share one limit, which is within what a node accepts from it.
 
 use super::{LeaseKey, Link};
-use atelier_artifacts::{ARTIFACT_BYTES_MAX, KeepError, Kept};
+use atelier_artifacts::{ARTIFACT_BYTES_MAX, KeepError, Kept, RUNNING_JOB_GRACE};
 use atelier_engine::port::Output;
 use atelier_ports::Clock;
 use atelier_ports::blob_store::ShelfError;
-use atelier_state::ArtifactRef;
 use atelier_state::mutants::FeatureBug;
+use atelier_state::{ArtifactRef, features};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use tokio::sync::Semaphore;
 
 /// Files that are transferred at a time; others wait. Uploads have [`ARTIFACT_BYTES_MAX`] together.
 pub(super) const FILES_AT_ONCE: usize = 4;
-/// The age at which a file must not be named any more. Nodes collect it at ten minutes.
+/// The age at which a file must not be named any more. Below feature level 26, a node may collect
+/// it at ten minutes, although its job is running.
 const AGE_MAX: Duration = Duration::from_secs(480);
 /// How often a result is stored before its link counts as too slow. One outage needs a second pass.
 const PASSES_MAX: usize = 2;
@@ -48,14 +49,19 @@ impl Uploads {
             let artifact = self.store(Some(lease), file.media_type, file.data).await?;
             Ok::<_, KeepError>((artifact, self.clock.now()))
         };
+        let age_max = match self.link.part(&[]).features >= features::RESILIENCE {
+            true => AGE_MAX + RUNNING_JOB_GRACE,
+            false => AGE_MAX,
+        };
+
         for _ in 0..PASSES_MAX {
             let stored = stream::iter(files.clone()).map(store).buffered(FILES_AT_ONCE);
             let stored: Vec<(ArtifactRef, Duration)> = stored.try_collect().await?;
-            if stored.iter().all(|(_, at)| self.clock.now().saturating_sub(*at) < AGE_MAX) {
+            if stored.iter().all(|(_, at)| self.clock.now().saturating_sub(*at) < age_max) {
                 return Ok(stored.into_iter().map(|(artifact, _)| artifact).collect());
             }
         }
-        let (what, seconds) = ("cannot store the result".to_owned(), AGE_MAX.as_secs());
+        let (what, seconds) = ("cannot store the result".to_owned(), age_max.as_secs());
         let error =
             format!("it takes more than {seconds} s; save less, or give the worker a faster link");
         Err(ShelfError::Medium { what, error }.into())

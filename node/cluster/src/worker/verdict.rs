@@ -4,17 +4,33 @@
 //! itself, and the job loses an attempt only if it is healthy. Otherwise the job is deferred.
 
 use super::attempt::{AttemptParts, Orders, is_of_pool};
-use super::health::Fitness;
+use super::health::{Fitness, Stopwatch};
 use super::{Assignment, job_error};
-use atelier_engine::port::{EngineError, WorkError};
+use atelier_engine::port::{EngineError, Output, WorkError};
 use atelier_engine::text_to_image::loras_of;
 use atelier_state::blame::{Cause, Penalty, Retry};
 use atelier_state::mutants::FeatureBug;
 use atelier_state::part::Part;
 use atelier_state::{Command, Fail, features};
 
-/// Returns an engine's error with its true cause, or `Stopped` if the attempt must end first.
-pub(super) async fn judge(
+/// Gives an engine's error its true cause, and records the outcome in the worker's health.
+pub(super) async fn record(
+    parts: &AttemptParts,
+    job: &Assignment,
+    orders: &Orders,
+    result: Result<Vec<Output>, WorkError>,
+    stopwatch: Stopwatch,
+) -> Result<Vec<Output>, WorkError> {
+    let result = match result {
+        Ok(outputs) => Ok(outputs),
+        Err(error) => Err(judge(parts, job, orders, error).await),
+    };
+    parts.health.record_attempt(job.job, &result, stopwatch);
+    result
+}
+
+/// Returns `Stopped` if the attempt must end before the cause is known.
+async fn judge(
     parts: &AttemptParts,
     job: &Assignment,
     orders: &Orders,

@@ -396,6 +396,36 @@ async fn nothing_is_collected_until_a_leader_was_known_throughout() {
     collector.await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_file_that_a_running_job_may_have_stored_is_not_collected() {
+    let cluster = PerfectCluster::new(Leads::Everyone);
+    let peer = TestPeer::new(cluster.log(1));
+    let hour = Duration::from_secs(3_600);
+    let older = peer.artifacts.put(picture(1, 10)).await.unwrap();
+    peer.artifacts.collect().await.unwrap();
+    tokio::time::sleep(hour).await;
+    assert_eq!(peer.artifacts.collect().await, Ok(1), "{older}");
+
+    cluster.apply(Command::RegisterNode(RegisterNode {
+        node: NodeId(1),
+        address: peer.log_address(),
+        incarnation: 1,
+        slots: 1,
+        class: String::new(),
+        model: String::new(),
+        witness: false,
+        serves: None,
+    }));
+    cluster.apply(Command::Submit(submit(1)));
+    cluster.apply(Command::Assign(Assign { job: JobId(1), node: NodeId(1), incarnation: 1 }));
+    peer.artifacts.put(picture(2, 10)).await.unwrap();
+
+    for (hours, collected) in [(1, 0), (1, 0), (5, 1)] {
+        tokio::time::sleep(hours * hour).await;
+        assert_eq!(peer.artifacts.collect().await, Ok(collected));
+    }
+}
+
 #[tokio::test]
 async fn a_copy_whose_holder_is_gone_is_replaced_once() {
     let (cluster, disks) = disks(3, &[]).await;

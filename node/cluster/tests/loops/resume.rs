@@ -5,7 +5,7 @@ use atelier_artifacts::checkpoints::{Checkpoint, order_digest};
 use atelier_cluster::liveness::LivenessTable;
 use atelier_engine::port::{EngineError, Point};
 use atelier_ports::Purpose;
-use atelier_ports::blob_store::MemoryShelf;
+use atelier_ports::blob_store::{MemoryShelf, Shelf};
 use atelier_proto::client::v1::TextToImage;
 use atelier_proto::peer::v1 as pb;
 use atelier_state::{
@@ -268,14 +268,24 @@ async fn resumed_job_has_the_engine_warnings_once_from_their_level_on() {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_image_of_a_long_job_outlasts_a_collection() {
-    let (cluster, peer) = alone();
+    let (cluster, clock) = (PerfectCluster::new(Leads::Everyone), ScriptedClock::running(WALL_MS));
+    let shelf = Arc::new(MemoryShelf::new(clock.clone()));
+    let peer = TestPeer::sharing(
+        cluster.log(1),
+        clock,
+        shelf.clone(),
+        Arc::new(LivenessTable::new(LEASE)),
+    );
+    peer.lead();
     let engine = FakeEngine::new(2, ms(610_000));
     let _worker = peer.work_as(Some(engine), |settings| settings.checkpoint_steps = 1);
     cluster.apply(Command::Submit(of_images(2)));
     cluster.phase(JOB, "leased").await;
     // The checkpoint of the third step stores the first image, and the fourth step ends the job.
     tokio::time::sleep(ms(4 * 610_000 - 5_000)).await;
-    assert_eq!(peer.artifacts.collect().await.unwrap(), 1);
+    // An older node would collect it.
+    let [(first, _)] = shelf.list().await.unwrap()[..] else { panic!("one image is stored") };
+    shelf.remove(first).await.unwrap();
     let job = cluster.phase(JOB, "succeeded").await;
     assert_eq!(job.artifacts.len(), 2);
     for image in job.artifacts {

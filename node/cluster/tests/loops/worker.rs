@@ -5,9 +5,10 @@ use atelier_cluster::liveness::Beat;
 use atelier_engine::port::{EngineError, EngineState, Vitals};
 use atelier_ports::Clock;
 use atelier_ports::blob_store::MemoryShelf;
+use atelier_proto::client::v1::TextToImage;
 use atelier_state::{
     Author, Cancel, Command, Complete, FencingToken, Job, JobId, NodeId, Phase, Refusal,
-    RemoveNode, Reply,
+    RemoveNode, Reply, Submit,
 };
 use futures_util::StreamExt;
 use std::sync::Arc;

@@ -6,6 +6,7 @@ use atelier_ports::{Clock, Dial, Line, Purpose};
 use atelier_proto::credentials::{NODE_CREDENTIAL, node_credential};
 use atelier_proto::metadata::{WORKER, WORKER_KEY};
 use atelier_proto::peer::v1::workers_client::WorkersClient;
+use atelier_proto::transfer::Transfer;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -35,8 +36,15 @@ pub(super) struct Dialer {
 pub(super) struct Connection {
     pub(super) address: String,
     pub(super) dialer: Dialer,
-    /// Each with the time of its last use.
-    lines: Mutex<BTreeMap<Purpose, (Line, Duration)>>,
+    lines: Mutex<BTreeMap<Purpose, OpenLine>>,
+}
+
+#[derive(Clone)]
+struct OpenLine {
+    line: Line,
+    used_at: Duration,
+    /// Knows the speed of the link.
+    transfer: Transfer,
 }
 
 impl Dialer {
@@ -79,21 +87,48 @@ impl Interceptor for Dialer {
 
 impl Connection {
     pub(super) fn client(&self, purpose: Purpose) -> Result<Client, Status> {
+        Ok(self.client_over(self.line(purpose)?.line))
+    }
+
+    /// Makes a request. Unless it is a control request, only its time without progress is limited.
+    pub(super) async fn request<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        purpose: Purpose,
+        timeout: Duration,
+        request: impl Fn(Client) -> F,
+    ) -> Result<T, Status> {
+        let (clock, open) = (&*self.dialer.clock, self.line(purpose)?);
+        if purpose == Purpose::Control {
+            return within(clock, timeout, request(self.client_over(open.line))).await;
+        }
+
+        let transfer = open.transfer.next();
+        let sent = Box::pin(request(self.client_over(transfer.over(open.line))));
+        let outcome = transfer.unless_stalled(|| clock.sleep(timeout), sent).await;
+        outcome.ok_or_else(|| late(timeout))?
+    }
+
+    fn line(&self, purpose: Purpose) -> Result<OpenLine, Status> {
         let (now, mut lines) = (self.dialer.clock.now(), self.lines.lock());
         // Heartbeats keep the control connection in use.
-        let is_fresh = |(_, used): &(Line, Duration)| {
-            purpose == Purpose::Control || now.saturating_sub(*used) < IDLE_MAX
+        let is_fresh = |open: &OpenLine| {
+            purpose == Purpose::Control || now.saturating_sub(open.used_at) < IDLE_MAX
         };
-        let line = match lines.remove(&purpose).filter(is_fresh) {
-            Some((line, _)) => line,
+        let open = match lines.remove(&purpose).filter(is_fresh) {
+            Some(open) => OpenLine { used_at: now, ..open },
             None => {
                 let line = self.dialer.dial.line(&self.address, purpose);
-                line.map_err(|error| Status::unavailable(error.to_string()))?
+                let line = line.map_err(|error| Status::unavailable(error.to_string()))?;
+                OpenLine { line, used_at: now, transfer: Transfer::default() }
             }
         };
-        lines.insert(purpose, (line.clone(), now));
+        lines.insert(purpose, open.clone());
+        Ok(open)
+    }
+
+    fn client_over(&self, line: Line) -> Client {
         let client = WorkersClient::with_interceptor(line, self.dialer.clone());
-        Ok(client.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        client.max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// Prepares the retry of a request that has failed so many times. A new connection helps if
@@ -118,8 +153,11 @@ pub(super) async fn within<T>(
     timeout: Duration,
     request: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    let late = || Status::deadline_exceeded(format!("no response within {} s", timeout.as_secs()));
-    clock.timeout(timeout, request).await.ok_or_else(late)?
+    clock.timeout(timeout, request).await.ok_or_else(|| late(timeout))?
+}
+
+fn late(timeout: Duration) -> Status {
+    Status::deadline_exceeded(format!("no response within {} s", timeout.as_secs()))
 }
 
 /// Walks the errors below a status. One that a node has sent has none.

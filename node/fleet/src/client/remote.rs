@@ -1,6 +1,6 @@
 //! What the session and the worker loop share, and how a request follows the worker between nodes.
 
-use super::connection::{Client, Connection, cause_of, within};
+use super::connection::{Client, Connection, cause_of};
 use super::search::backoff;
 use super::{WorkerEnd, WorkerOptions, WorkerParts};
 use atelier_cluster::worker::{LeaseKey, Signs};
@@ -72,7 +72,7 @@ pub(super) struct Steps {
 pub(super) struct Call {
     /// Selects the connection.
     pub(super) purpose: Purpose,
-    /// For each try.
+    /// For each try. A transfer may be without progress for this long.
     pub(super) timeout: Duration,
     /// Tries that may fail. One that is cancelled because the worker moves does not count.
     pub(super) tries: u32,
@@ -122,10 +122,9 @@ impl Remote {
             let moved = until(&self.attached, |attached| {
                 attached.as_ref().filter(|it| !Arc::ptr_eq(it, &connection)).map(|_| ())
             });
-            let client = connection.client(purpose)?;
             let status = tokio::select! {
                 biased;
-                result = within(&*self.clock, timeout, request(client)) => match result {
+                result = connection.request(purpose, timeout, &request) => match result {
                     Ok(reply) => return Ok(reply),
                     Err(status) => status,
                 },

@@ -20,7 +20,7 @@ use tonic::Status;
 
 /// For a node to do its part, such as copying an image to other nodes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The slowest transfer that is waited for: a slow link that several jobs share.
+/// The slowest link between nodes that is waited for. The worker sees no progress of that transfer.
 const BYTES_PER_S_MIN: u64 = 25_000;
 /// Failures of an image's upload, at a node that acknowledges heartbeats, after which the storage
 /// counts as broken. They take about three minutes; the time without a node does not count.

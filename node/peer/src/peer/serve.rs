@@ -19,7 +19,7 @@ use atelier_fleet::service::WorkerService;
 use atelier_http::{
     Bounds, HttpState, Inference, Intake, Probes, Senders, arriving, authorize_grpc,
 };
-use atelier_net::grpc_server::grpc_server;
+use atelier_net::grpc_server::{grpc_incoming, grpc_server};
 use atelier_net::tls::Tls;
 use atelier_ports::Log;
 use atelier_proto::DESCRIPTORS;
@@ -46,7 +46,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
-use tonic::transport::server::{Router, TcpIncoming};
+use tonic::transport::server::Router;
 use tonic_health::server::HealthReporter;
 
 /// Connections that are made and not yet accepted. Filled by clients that come all at once; at the brim the system drops
@@ -276,7 +276,7 @@ async fn serve_grpc(
     tls: Option<Arc<Tls>>,
     stop: CancellationToken,
 ) {
-    let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
+    let incoming = grpc_incoming(listener);
     let stopped = stop.clone().cancelled_owned();
     let served = async {
         match tls {

@@ -305,21 +305,16 @@ impl Op {
                 }
             }
             Op::FailExternal(job, token, error) => {
-                let token = token.of(state, job);
-                Command::FailExternal(Fail { job, token, error, permanent: false, finished_ms: 7 })
+                Command::FailExternal(Fail { error, ..failure(state, job, &token) })
             }
             Op::EndAttempt(job, token, permanent, cause) => {
-                let (token, error) = (token.of(state, job), "it failed".to_owned());
-                let fail = Fail { job, token, error, permanent, finished_ms: 7 };
+                let fail = Fail { permanent, ..failure(state, job, &token) };
                 match cause {
                     Some(cause) => Command::EndAttempt(fail, cause),
                     None => Command::TooLarge(fail, 4),
                 }
             }
-            Op::Defer(job, token, cause) => {
-                let (token, error) = (token.of(state, job), "it is broken".to_owned());
-                Command::Defer(Fail { job, token, error, permanent: false, finished_ms: 7 }, cause)
-            }
+            Op::Defer(job, token, cause) => Command::Defer(failure(state, job, &token), cause),
             Op::OnBehalfOf(caller, op) => Command::OnBehalfOf(caller, op.command(state).into()),
             Op::Metered(consumed, op) => Command::Metered(consumed, op.command(state).into()),
             Op::Decline(job, token) => Command::Decline(job, token.of(state, job)),
@@ -359,6 +354,11 @@ impl Token {
             Token::Any(token) => *token,
         })
     }
+}
+
+fn failure(state: &State, job: JobId, token: &Token) -> Fail {
+    let (token, error) = (token.of(state, job), "it failed".to_owned());
+    Fail { job, token, error, permanent: false, finished_ms: 7 }
 }
 
 fn accepted(state: &State, job: JobId, number: u64) -> LogIndex {

@@ -52,7 +52,7 @@ fn only_a_fault_of_the_worker_or_the_storage_defers_and_no_request_to_a_served_m
     for (job, node, options) in [(1, 1, ""), (2, 4, "queue=chat")] {
         rig.run(&format!("submit j{job} {options}"));
         rig.run(&format!("assign j{job} n{node}"));
-        let token = rig.job(job).last_token.unwrap();
+        let token = rig.job(job).last_token.expect("it was leased");
         let Command::Fail(fail) = command(&format!("fail j{job} token={token}")) else { panic!() };
 
         for cause in Cause::ALL {
@@ -105,7 +105,7 @@ fn a_job_says_what_it_waits_for() {
 
     rig.attempt(1, 1, "defer", &format!("error={}", "é".repeat(400)));
     assert_eq!(reason(&rig, 1), Some(WaitingReason::UnhealthyWorker));
-    assert_eq!(rig.state.setbacks(JobId(1)).unwrap().error, "é".repeat(192));
+    assert_eq!(rig.state.setbacks(JobId(1)).expect("it was deferred").error, "é".repeat(192));
 
     (1..=3).for_each(|node| rig.run(&format!("set-node n{node} drain")));
     assert_eq!(reason(&rig, 1), Some(WaitingReason::NoWorker));
@@ -122,6 +122,6 @@ fn only_a_lease_that_was_not_given_back_is_lost() {
     rig.run("assign j1 n2");
     rig.run("remove n2");
 
-    let setbacks = rig.state.setbacks(JobId(1)).unwrap();
+    let setbacks = rig.state.setbacks(JobId(1)).expect("it was deferred");
     assert_eq!((setbacks.deferrals, setbacks.lost_leases), (1, 2));
 }

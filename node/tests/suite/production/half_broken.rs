@@ -21,6 +21,9 @@ const FAULT: Duration = Duration::from_secs(30);
 /// The model that only the second server has.
 const RARE_MODEL: &str = "rare.safetensors";
 
+/// Submits so many jobs, and causes a fault that they meet.
+type Fault = fn(&mut Studio, usize);
+
 /// The disks come first, so that they are unmounted before their directories are deleted.
 struct Studio {
     node_disks: [Disk; 2],
@@ -48,7 +51,7 @@ fn two_thousand_jobs_succeed_through_six_faults() {
     let Some(mut studio) = Studio::start() else { return };
 
     let total = number("JOBS", 2_000) as usize;
-    let faults: [(&str, fn(&mut Studio, usize), usize); 6] = [
+    let faults: [(&str, Fault, usize); 6] = [
         ("the servers' disks are full", Studio::fill_the_servers, total / 10),
         ("the nodes' disks are at their reserve", Studio::fill_the_nodes, total / 10),
         ("the only worker with a model restarts", Studio::restart_a_worker, total / 10),

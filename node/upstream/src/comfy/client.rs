@@ -5,6 +5,7 @@ use super::history::{self, Entry};
 use crate::health::{CHECK_TIMEOUT, authorization, check_key};
 use crate::server::Server;
 use crate::transport::{Unavailable, read_within};
+use atelier_proto::transfer::time_at_floor;
 use atelier_workflow::OutputFile;
 use atelier_workflow::json::without_non_finite;
 use bytes::Bytes;
@@ -29,7 +30,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 const JSON_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of a message on the socket; a longer one closes it.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// How long it may take to move a file, to validate a prompt or to list the node classes.
+/// How long it may take to validate a prompt or to list the node classes. A file gets more time.
 pub(super) const SLOW_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) type Socket = WebSocketStream<Upgraded>;
@@ -106,7 +107,8 @@ impl<'a> Client<'a> {
         let file = Part::stream_with_length(content, length).file_name(name);
         let form = Form::new().text("subfolder", folder).text("overwrite", "true");
         let request = self.server.transport.post_to("/upload/image", &self.headers);
-        Ok(self.fetch(request.multipart(form.part("image", file)), SLOW_TIMEOUT).await?.0)
+        let request = request.multipart(form.part("image", file));
+        Ok(self.fetch(request, SLOW_TIMEOUT + time_at_floor(length)).await?.0)
     }
 
     /// Fetches a file. Its content is `None` if it has more than `bytes_max`.
@@ -119,11 +121,12 @@ impl<'a> Client<'a> {
             [&file.filename, &file.subfolder, &file.kind].map(|it| escaped(it));
         let path = format!("/view?filename={name}&subfolder={folder}&type={kind}");
         let transport = &self.server.transport;
-        let fetched = async {
-            let response = transport.send(transport.get(&path, &self.headers)).await?;
-            Ok((response.status(), read_within(response, bytes_max).await?))
-        };
-        timeout(SLOW_TIMEOUT, fetched).await.unwrap_or(Err(Unavailable::Unresponsive))
+        let response = timeout(SLOW_TIMEOUT, transport.send(transport.get(&path, &self.headers)));
+        let response = response.await.map_err(|_| Unavailable::Unresponsive)??;
+
+        let (status, length) = (response.status(), response.content_length().unwrap_or(0));
+        let body = timeout(SLOW_TIMEOUT + time_at_floor(length), read_within(response, bytes_max));
+        Ok((status, body.await.map_err(|_| Unavailable::Unresponsive)??))
     }
 
     /// Opens the socket for a client's events, and waits until the server has registered it.

@@ -11,18 +11,16 @@ use crate::{RequestContext, beside};
 use atelier_auth::Permission;
 use atelier_engine::text_to_image::lora_files_to_wire;
 use atelier_proto::client::v1 as wire;
+use atelier_proto::transfer::patience;
 use atelier_state::Digest;
 use atelier_state::registry::{Blob, LoraFiles};
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
-use std::time::Duration;
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
 /// Uploads that a node receives at once, each with one piece in memory. Further ones are refused.
 const UPLOADS_MAX: usize = 4;
-/// For one piece of 4 MiB to arrive.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Each waits 10 s for another node's copy. A retry by the client would send the file again.
 const COPY_ATTEMPTS: u32 = 30;
 
@@ -144,16 +142,18 @@ impl Adapters {
         let incoming = self.models.model_store()?.begin_incoming(name, bytes).await;
         let mut incoming = incoming.map_err(not_uploaded)?;
         let (mut buffer, mut received) = (BytesMut::new(), 0);
+        let begun = self.clock.now();
         while let Some(length) = incoming.next_bytes() {
-            let mut timeout = self.clock.sleep(PIECE_TIMEOUT);
             while buffer.len() < length {
+                let elapsed = self.clock.now().saturating_sub(begun);
+                let wait = patience(received, elapsed);
                 let chunk = tokio::select! {
                     biased;
                     chunk = chunks.next() => {
                         chunk.ok_or_else(|| messages::lora_upload_broken(received, bytes))
                     }
-                    () = &mut timeout => {
-                        Err(messages::lora_upload_too_slow(PIECE_TIMEOUT.as_secs(), received))
+                    () = self.clock.sleep(wait) => {
+                        Err(messages::lora_upload_too_slow((elapsed + wait).as_secs(), received))
                     }
                 };
                 let chunk = chunk.map_err(|message| message.status(Code::InvalidArgument))?;
