@@ -36,6 +36,10 @@ export const actions: Templates = [
   ["promote {candidate}", "全量发布 $1"],
   ["roll back {} ({})", "回滚 $1（$2）"],
   ["add {what} ({:.12})", "添加 $$1（$2）"],
+  [
+    "add pool {name} with protocol {protocol} for node {node}",
+    "为节点 $3 添加服务器池 $1，协议为 $2",
+  ],
   ["add pool {name} with protocol {protocol}", "添加服务器池 $1，协议为 $2"],
   ["remove pool {name}", "移除服务器池 $1"],
   ["remove {what}", "移除 $1"],
