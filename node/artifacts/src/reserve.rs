@@ -2,7 +2,7 @@
 //!
 //! A node whose log cannot be written loses its vote, which is worse than one copy fewer.
 
-use super::Artifacts;
+use super::{Artifacts, CacheUsage};
 use atelier_ports::blob_store::ShelfError;
 use atelier_state::job::Digest;
 use atelier_state::mutants::FeatureBug;
@@ -38,8 +38,11 @@ impl Artifacts {
         }
 
         let free_bytes = self.spare_bytes().await.map(|spare| spare.saturating_sub(IMAGE_BYTES));
-        let full_store = self.usage().filter(|store| store.is_full);
-        Space::new(free_bytes.filter(|it| *it <= SCARCE_BYTES), full_store.map(|it| it.bytes_max))
+        let store = self.usage();
+        Space::new(
+            free_bytes.filter(|free_bytes| is_scarce(*free_bytes, store)),
+            store.filter(|store| store.is_full).map(|store| store.bytes_max),
+        )
     }
 
     pub(crate) fn stores_none(&self) -> bool {
@@ -79,5 +82,28 @@ impl Artifacts {
         // A new snapshot is written before the old one is deleted.
         let snapshots = 2 * (state.unfinished_bytes() + state.ended_bytes());
         Some(free.saturating_sub(RESERVE_BYTES_MAX.min(total / 4) + snapshots))
+    }
+}
+
+/// Whether results may soon fill the disk. They cannot while a store keeps to a limit that fits.
+fn is_scarce(free_bytes: u64, store: Option<CacheUsage>) -> bool {
+    let fits = |store: CacheUsage| free_bytes > store.bytes_max.saturating_sub(store.bytes);
+    let is_bounded = store.is_some_and(|store| !store.is_full && fits(store));
+    free_bytes <= SCARCE_BYTES && !is_bounded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_disk_is_not_scarce_while_its_store_evicts() {
+        let store = |bytes, is_full| Some(CacheUsage { bytes, bytes_max: 300, is_full });
+
+        assert!(is_scarce(100, None));
+        assert!(!is_scarce(100, store(250, false)));
+        assert!(is_scarce(100, store(150, false)), "the disk is full before the store is");
+        assert!(is_scarce(100, store(300, true)), "accepted jobs go beyond the limit");
+        assert!(is_scarce(0, store(300, false)));
     }
 }
