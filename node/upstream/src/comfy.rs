@@ -81,9 +81,9 @@ struct Memory {
     has_restarted: bool,
     /// From then on, another worker's prompt is no leftover, and is left alone.
     was_ever_admitted: bool,
-    /// The error of the last workflow, if the server's disk caused it. A probe writes too little to
-    /// find that.
-    disk_error: Option<String>,
+    /// The error of the last workflow, if the server's disk or GPU caused it. A probe uses too
+    /// little of either to find that.
+    server_error: Option<String>,
 }
 
 impl Comfy {
@@ -158,7 +158,7 @@ impl Comfy {
         let silence_max = Duration::from_millis(self.server.settings.timeout_ms);
         let run =
             Run { client: &client, worker: &self.id, offers: &self.offers, events, silence_max };
-        memory.disk_error = None;
+        memory.server_error = None;
         let ended = stop.run_until_cancelled(run.workflow(request, &work.inputs, memory)).await;
         let error = match ended {
             Some(Ok(outputs)) => return Ok(outputs),

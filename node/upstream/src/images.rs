@@ -39,6 +39,8 @@ pub(crate) struct Images {
     server: Arc<Server>,
     /// `None` while the server is unavailable.
     target: watch::Sender<Option<Arc<Target>>>,
+    /// The last job that has succeeded. Some servers only edit, or fail at their default size.
+    example: watch::Sender<(wire::PoolImages, Inputs)>,
 }
 
 /// A whole response.
@@ -50,7 +52,7 @@ struct Reply {
 
 impl Images {
     pub(crate) fn new(server: Arc<Server>) -> Images {
-        Images { server, target: watch::Sender::new(None) }
+        Images { server, target: watch::Sender::new(None), example: watch::Sender::default() }
     }
 
     pub(crate) async fn attempt(
@@ -63,11 +65,14 @@ impl Images {
         ended.unwrap_or_else(|| Err(EngineError::Stopped.into()))
     }
 
-    /// Has the server generate one image of its default size. A refusal shows that it works, too.
+    /// Has the server generate one image like its last. A refusal shows that it works, too.
     pub(crate) async fn probe(&self) -> Result<(), EngineError> {
-        let image = wire::TextToImage { prompt: PROBE_PROMPTS[0].to_owned(), ..Default::default() };
-        let job = wire::PoolImages { image: Some(image), ..Default::default() };
-        match self.request(job, Inputs::default()).await {
+        let (mut job, inputs) = self.example.borrow().clone();
+        let image = job.image.get_or_insert_default();
+        image.prompt = PROBE_PROMPTS[0].to_owned();
+        image.images = 1;
+
+        match self.request(job, inputs).await {
             Err(failed) if !failed.is_final && failed.cause != Cause::Capacity => Err(failed.error),
             _ => Ok(()),
         }
@@ -78,7 +83,9 @@ impl Images {
             let text = format!("this node cannot run {} jobs", work.kind);
             return Err(EngineError::Refused(text).into());
         };
-        self.request(job, work.inputs).await
+        let outputs = self.request(job.clone(), work.inputs.clone()).await?;
+        self.example.send_replace((job, work.inputs));
+        Ok(outputs)
     }
 
     async fn request(

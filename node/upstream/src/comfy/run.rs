@@ -99,7 +99,8 @@ impl Run<'_> {
             let read = compute(entry.size(), move || (entry.manifest(&classes), entry));
             let (manifest, entry) = read.await;
             let manifest = manifest.inspect_err(|error| {
-                memory.disk_error = (error.cause == Cause::Storage).then(|| error.to_string());
+                let is_of_server = matches!(error.cause, Cause::Storage | Cause::Worker);
+                memory.server_error = is_of_server.then(|| error.to_string());
             })?;
             for file in &manifest.files {
                 memory.writers.extend(prompt.classes.get(entry.source(file)).cloned());

@@ -263,3 +263,16 @@ async fn the_label_names_the_weights_and_an_unlisted_model_is_unfit() {
         assert!(matches!(error.error, EngineError::Unfit(_)), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_probe_resembles_the_last_job_that_succeeded() {
+    let rig = Rig::new(sd_cpp(), one_png()).await;
+    rig.run(job(|image| (image.width, image.height) = (16, 16))).await.expect("an image");
+    rig.engine.probe().await.expect("it passes");
+    assert_eq!(rig.last_json()["size"], "16x16");
+    assert_ne!(rig.last_json()["prompt"], "a cat");
+
+    rig.run(masked()).await.expect("an image");
+    rig.engine.probe().await.expect("it passes");
+    assert_eq!(rig.first_pixel_of("image"), [255; 4]);
+}

@@ -149,8 +149,13 @@ fn only_an_entry_without_errors_has_a_result() {
         let error = entry(status, message, output).manifest(&classes()).expect_err("no result");
         assert!(error.to_string().contains(expected), "{error}");
     }
-    for (number, cause) in [(28, Cause::Storage), (2, Cause::PresumedRequest)] {
-        let raised = raised.replace("no /a/b", &format!("[Errno {number}] text"));
+    for (message, cause) in [
+        ("[Errno 28] No space left on device", Cause::Storage),
+        ("[Errno 30] Read-only file system", Cause::PresumedRequest),
+        ("CUDA error: no kernel image is available", Cause::Worker),
+        ("CUDA error: out of memory", Cause::PresumedRequest),
+    ] {
+        let raised = raised.replace("no /a/b", message);
         let error = entry("error", &raised, file).manifest(&classes()).expect_err("no result");
         assert_eq!(error.cause, cause, "{error}");
     }
