@@ -11,6 +11,7 @@
 
 mod work_error;
 
+pub(crate) use work_error::KILLED_FROM_OUTSIDE;
 pub use work_error::WorkError;
 
 use crate::model_files::ModelFiles;

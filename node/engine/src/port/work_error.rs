@@ -3,6 +3,10 @@
 use super::EngineError;
 use atelier_state::blame::Cause;
 
+/// Ends the error of an engine that got a SIGKILL which its node did not send.
+pub(crate) const KILLED_FROM_OUTSIDE: &str =
+    "it was killed from outside, possibly for lack of memory";
+
 /// Why an attempt has no result, and who caused that.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{error}")]
@@ -34,6 +38,11 @@ impl WorkError {
     /// Creates the error of a file that cannot be fetched, read or stored.
     pub fn storage(message: String) -> WorkError {
         WorkError::from(EngineError::Failed(message)).caused_by(Cause::Storage)
+    }
+
+    /// Whether the kernel or another process has killed the engine.
+    pub fn was_killed_from_outside(&self) -> bool {
+        matches!(&self.error, EngineError::Crashed(text) if text.ends_with(KILLED_FROM_OUTSIDE))
     }
 
     /// Replaces the cause.

@@ -6,6 +6,7 @@
 use super::frame::{FrameError, receive_frame, send_frame};
 use super::log_relay::LogRelay;
 use super::resource_usage;
+use crate::port::KILLED_FROM_OUTSIDE;
 use atelier_proto::engine::v1::{EngineReply, EngineRequest, engine_reply::Reply};
 use std::fmt;
 use std::os::unix::process::ExitStatusExt;
@@ -197,7 +198,7 @@ impl Process {
         let last_words = self.kill().await?;
         Some(match exited {
             Ok(Ok(status)) if status.signal() == Some(SIGKILL) => {
-                format!("{last_words}; it was killed from outside, possibly for lack of memory")
+                format!("{last_words}; {KILLED_FROM_OUTSIDE}")
             }
             _ => last_words,
         })

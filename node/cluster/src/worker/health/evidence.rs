@@ -1,10 +1,12 @@
 //! What a worker's recent jobs say about it, beyond what its probes say.
 
 use atelier_state::JobId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The jobs that each set remembers.
 const JOBS_MAX: usize = 1_024;
+/// After so many kills during one job, it is presumed to exhaust the machine's memory by itself.
+const KILLS_EXCUSED_MAX: u32 = 5;
 
 /// The failures of one worker since its last success.
 #[derive(Debug, Default)]
@@ -16,6 +18,8 @@ pub(super) struct Evidence {
     overtaken: BTreeSet<JobId>,
     /// Jobs have failed here although the probe passed, and have then succeeded elsewhere.
     probe_misleads: bool,
+    /// How often the engine was killed from outside during each job. A success does not reset it.
+    kills: BTreeMap<JobId, u32>,
 }
 
 /// The failures in a row, the newest included.
@@ -44,6 +48,18 @@ impl Evidence {
     /// From now on, only a job that succeeds shows that the worker is healthy.
     pub(super) fn distrust_probe(&mut self) {
         self.probe_misleads = true;
+    }
+
+    /// Counts a kill from outside during `job`, and says whether the job is still excused. Neither a
+    /// probe nor another job shows that the killer has gone.
+    pub(super) fn excuses_kill(&mut self, job: JobId) -> bool {
+        if self.kills.len() == JOBS_MAX && !self.kills.contains_key(&job) {
+            self.kills.pop_first();
+        }
+
+        let kills = self.kills.entry(job).or_default();
+        *kills = kills.saturating_add(1);
+        *kills <= KILLS_EXCUSED_MAX
     }
 
     /// Whether the worker is shown to be healthy, after `job` has failed on it and it was probed.

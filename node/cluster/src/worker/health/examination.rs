@@ -41,6 +41,9 @@ impl Health {
         if is_down && streak.is_first_failure && !is_last_attempt {
             return Fitness::Untested;
         }
+        if error.was_killed_from_outside() && self.monitor().evidence.excuses_kill(job) {
+            return Fitness::Sick;
+        }
         if rules.failures > 0 && streak.jobs >= rules.failures {
             self.parts.clock.sleep(FAILURE_PAUSE).await;
         }
@@ -49,13 +52,16 @@ impl Health {
         let probed = probed.unwrap_or_else(|| Err(EngineError::Failed("timed out".to_owned())));
         if let Err(error) = &probed {
             tracing::warn!(node = %self.node, %error, "health probe failed");
-            self.monitor().breaker.sickness_confirmed(self.parts.clock.now(), &rules);
         }
 
-        match self.monitor().evidence.shows_health(job, probed.is_ok()) {
-            true => Fitness::Healthy,
-            false => Fitness::Sick,
+        let mut monitor = self.monitor();
+        if monitor.evidence.shows_health(job, probed.is_ok()) {
+            return Fitness::Healthy;
         }
+        if probed.is_err() {
+            monitor.breaker.sickness_confirmed(self.parts.clock.now(), &rules);
+        }
+        Fitness::Sick
     }
 
     async fn probe_when_ready(&self, engine: &dyn Engine) -> Result<(), EngineError> {

@@ -124,6 +124,18 @@ fn a_served_request_counts_only_if_it_succeeds_elsewhere() {
 }
 
 #[test]
+fn a_job_is_excused_from_five_kills_although_others_succeed() {
+    let mut evidence = Monitor::default().evidence;
+    for _ in 0..5 {
+        assert!(evidence.excuses_kill(JobId(1)));
+        evidence.job_succeeded();
+    }
+
+    assert!(!evidence.excuses_kill(JobId(1)));
+    assert!(evidence.excuses_kill(JobId(2)));
+}
+
+#[test]
 fn one_job_that_keeps_failing_counts_once() {
     assert!(!health(&mut after_failures([7; 20])).breaker_open);
 }
