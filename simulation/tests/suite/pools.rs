@@ -29,8 +29,8 @@ fn each_workflow_finds_the_server_with_its_model_and_the_run_repeats() {
         "a restored workflow ends",
     ];
     let played = run_through(&plan(), &paths);
-    // Five of the plan's seven, and the one after healing.
-    assert_eq!(played.reached["a workflow succeeds"], 6);
+    // Six of the plan's eight, and the one after healing.
+    assert_eq!(played.reached["a workflow succeeds"], 7);
     assert!(played == run(&plan()), "the same plan gives another run");
 }
 
