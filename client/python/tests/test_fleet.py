@@ -29,6 +29,9 @@ def test_a_waiting_job_has_its_reason_and_counts_for_scaling(cluster, connect):
         job = client.submit("a cat", **SMALL)
         assert client.get(job).waiting_reason == "paused"
         assert admin.scaling().drain_s > 0
+        with pytest.raises(atelier.WaitTimeoutError, match="the queue is paused") as raised:
+            client.wait(job, timeout=3)
+        assert raised.value.job.waiting_reason == "paused"
     assert client.wait(job).waiting_reason is None
 
 

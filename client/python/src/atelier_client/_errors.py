@@ -44,6 +44,9 @@ class UnknownOutcomeError(AtelierError):
 class WaitTimeoutError(AtelierError, TimeoutError):
     """The job did not finish within `timeout`. It continues: `wait` for it or `cancel` it."""
 
+    job: Job | None = None
+    """Its last known state, if `wait` or `generate` has seen one."""
+
 
 class WebhookVerificationError(AtelierError):
     """A delivery is malformed, is not signed with the secret, or was not signed recently."""

@@ -15,7 +15,7 @@ from . import _errors as errors
 from ._image import Download, Image
 from ._models import Event, EventType, FailedAttempt, Job, JobWarning, Progress, WorkflowInfo, parse
 from ._outputs import parse_outputs
-from ._progress import step_bar
+from ._progress import step_bar, waiting_note
 from ._request import Submission
 from ._retry import logger
 from ._transport import Transport
@@ -128,7 +128,7 @@ class Jobs:
     async def wait(
         self, job_id: str, *, progress: bool, timeout: float | None, download: bool
     ) -> Job:
-        job = await within(timeout, job_id, lambda: self._follow(job_id, progress))
+        job = await self._follow(job_id, progress, timeout)
         if job.phase != "succeeded":
             kind = errors.JobFailedError if job.phase == "failed" else errors.JobCancelledError
             error = kind(f"job {job.id} {job.phase}: {job.error}", job_id=job.id)
@@ -155,12 +155,25 @@ class Jobs:
             job, outputs=outputs, images=[Image(it.aread, 0, it.digest) for it in images]
         )
 
-    async def _follow(self, job_id: str, progress: bool) -> Job:
-        with step_bar(progress) as show:
-            async with aclosing(self.watch(job_id, previews=False)) as events:
-                async for event in events:
-                    show(event)
-        return event.job
+    async def _follow(self, job_id: str, progress: bool, timeout: float | None) -> Job:
+        latest: Job | None = None
+
+        async def until_finished() -> Job:
+            nonlocal latest
+            with step_bar(progress) as show:
+                async with aclosing(self.watch(job_id, previews=False)) as events:
+                    async for event in events:
+                        latest = event.job
+                        show(event)
+            return event.job
+
+        try:
+            return await within(timeout, job_id, until_finished)
+        except errors.WaitTimeoutError as error:
+            if latest:
+                error.job = latest
+                error.args = (f"{error}{waiting_note(latest)}",)
+            raise
 
     async def watch(self, job_id: str, *, previews: bool) -> AsyncGenerator[Event, None]:
         with _about(job_id):

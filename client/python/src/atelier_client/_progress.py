@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from ._models import Event
+from ._models import Event, Job
 
 if TYPE_CHECKING:
     from tqdm import tqdm
@@ -18,6 +18,11 @@ _WAITING = {
     "storage": " (the storage is full or unavailable)",
     "unhealthy_worker": " (no healthy worker is ready)",
 }
+
+
+def waiting_note(job: Job) -> str:
+    """Returns what a job waits for, in parentheses; empty if it only waits for its turn."""
+    return _WAITING.get(job.waiting_reason or "", "") if job.phase == "queued" else ""
 
 
 @contextmanager
@@ -64,6 +69,5 @@ def _show(bar: tqdm[Any], event: Event) -> None:
     # After the loss of a worker, steps since the last checkpoint are repeated.
     bar.update(max(0, done - bar.n))
     state = f"queued at position {job.position}" if job.position else job.phase
-    if job.phase == "queued" and job.waiting_reason:
-        state += _WAITING.get(job.waiting_reason, "")
+    state += waiting_note(job)
     bar.set_description_str(state)
