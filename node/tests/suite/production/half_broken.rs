@@ -103,7 +103,7 @@ impl Studio {
         self.server_disks.iter().for_each(|disk| drop(disk.fill()));
         self.submit(jobs, graphs::plain);
 
-        finding(&self.cluster, "circuit breaker is open");
+        finding(&self.cluster, "workers out of rotation: 2");
         sleep(FAULT);
         self.until_last_workflow_waits_for("unhealthy_worker");
         self.server_disks.iter().for_each(Disk::clear);
@@ -179,7 +179,7 @@ impl Studio {
         let first = self.jobs.len();
         self.cluster.cli(&["member", "remove", "3", "--yes", "--accept-two-voters"]).ok();
         self.cluster.kill(&[WITNESS]);
-        self.cluster.cli(&["member", "demote", "2"]).ok();
+        self.cluster.cli(&["member", "demote", "2", "--yes"]).ok();
 
         self.cluster.cli(&["queue", "pause"]).ok();
         self.submit(jobs, graphs::plain);
