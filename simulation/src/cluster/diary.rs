@@ -100,7 +100,7 @@ pub(crate) fn number_in_state(job: atelier_state::JobId) -> u64 {
     /// The numbers from here to `u32::MAX` are for the random ids that nodes give to chat requests.
     const MADE_BY_NODES: u64 = 2_000_000;
     let random = ulid::Ulid::from_bytes(job.to_bytes()).random();
-    u64::try_from(random).unwrap_or(MADE_BY_NODES + (random % 4_000_000_000) as u64)
+    u32::try_from(random).map_or(MADE_BY_NODES + (random % 4_000_000_000) as u64, u64::from)
 }
 
 /// A job as a client sees it.
