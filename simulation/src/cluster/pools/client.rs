@@ -14,10 +14,11 @@ use atelier_client::{Artifact, ArtifactError, Author, Client, Error};
 use atelier_engine::text_to_image::pictures_of;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::pools_client::PoolsClient;
-use atelier_state::{Archive, Job, Phase};
+use atelier_state::{Archive, Job, Phase, State};
 use atelier_workflow::media::media_type;
 use bytes::Bytes;
 use futures_util::stream;
+use std::future::pending;
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -92,7 +93,11 @@ impl<'a> User<'a> {
             None => return Ok(()),
         };
         let lost = || ("kept", "it was accepted, and is gone".to_owned());
-        let job = self.ended(log_index).await.ok_or_else(lost)?;
+        let job = tokio::select! {
+            biased;
+            job = self.ended(log_index) => job.ok_or_else(lost)?,
+            () = self.until_waiting_is_in_vain() => return self.cancel().await,
+        };
         if job.phase != Phase::Succeeded {
             return check_failure(&job, is_calm());
         }
@@ -187,6 +192,29 @@ impl<'a> User<'a> {
     async fn ended(&self, log_index: u64) -> Option<Job> {
         let is_over = |job: &Option<Job>| job.as_ref().is_none_or(|job| job.phase.is_terminal());
         persist(|_| async { self.job(log_index).filter(is_over) }).await
+    }
+
+    /// Returns if every server has declined the workflow, and it waits after healing for one that left
+    /// during an upgrade. That one has not reported its models, so no other ends the hour's wait.
+    async fn until_waiting_is_in_vain(&self) {
+        let (context, job) = (self.context, id_in_state(self.workflow.job()));
+        if context.plan.shape.level == 0 {
+            return pending().await;
+        }
+
+        let waits_in_vain = |state: &State| {
+            context.now_ms() > context.plan.shape.heal_ms
+                && state.job(job).is_some_and(|job| job.phase == Phase::Queued)
+                && state.pool(POOL).is_some_and(|pool| !pool.awaited.is_empty())
+                && state.nodes_of(Some(POOL)).all(|(node, _)| state.is_declined(job, node))
+        };
+        persist(|_| async { context.newest().filter(|view| waits_in_vain(&view.state)) }).await;
+    }
+
+    async fn cancel(&self) -> Result<(), Broken> {
+        let operator = self.context.client(&self.context.operator, "janitor");
+        retry(|_| async { operator.cancel(self.id()).await.ok() }).await;
+        Ok(())
     }
 
     /// Checks that two permanent nodes have the request, the input and each artifact.
