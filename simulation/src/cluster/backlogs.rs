@@ -91,10 +91,16 @@ impl Plan {
 pub(super) struct FillingShelf {
     pub(super) images: MemoryShelf,
     pub(super) is_full: Arc<AtomicBool>,
+    /// As with a quota, the disk reports free space while its writes fail.
+    pub(super) has_quota: bool,
 }
 
 impl Shelf for FillingShelf {
     fn put(&self, digest: Digest, bytes: Bytes) -> BoxFuture<'_, Result<(), ShelfError>> {
+        if self.has_quota && self.is_full.load(Ordering::SeqCst) {
+            let (what, error) = ("cannot write".to_owned(), "disk quota exceeded".to_owned());
+            return Box::pin(ready(Err(ShelfError::Medium { what, error })));
+        }
         self.images.put(digest, bytes)
     }
 
@@ -116,7 +122,8 @@ impl Shelf for FillingShelf {
 
     fn space(&self) -> BoxFuture<'_, Option<(u64, u64)>> {
         // What is left of a full disk is the log's.
-        let free_bytes = if self.is_full.load(Ordering::SeqCst) { 1 << 20 } else { DISK_BYTES };
+        let looks_full = self.is_full.load(Ordering::SeqCst) && !self.has_quota;
+        let free_bytes = if looks_full { 1 << 20 } else { DISK_BYTES };
         Box::pin(ready(Some((free_bytes, DISK_BYTES))))
     }
 }

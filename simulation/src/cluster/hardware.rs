@@ -338,7 +338,8 @@ impl Hardware {
         if !self.setup.has(Feature::Backlogs) {
             return Arc::new(images);
         }
-        Arc::new(FillingShelf { images, is_full: self.is_store_full.clone() })
+        let has_quota = self.shape.seed.is_multiple_of(4);
+        Arc::new(FillingShelf { images, is_full: self.is_store_full.clone(), has_quota })
     }
 
     fn entropy(&self, life: u64) -> Arc<dyn Entropy> {
