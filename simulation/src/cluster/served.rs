@@ -1,13 +1,15 @@
 //! Checks which model versions served: during the replay of the log, and after healing.
 
+use super::engine::DEFECTIVE_MODEL;
 use super::orders::lacks_input;
 use super::rest::Broken;
 use crate::checkers::versions::{InService, Share, Versions};
 use crate::names::Names;
+use atelier_engine::text_to_image::loras_of;
 use atelier_state::blame::Cause;
 use atelier_state::fleet::FleetChange;
 use atelier_state::registry::{Registry, RegistryChange, RolloutPhase, RolloutStep};
-use atelier_state::{Command, JobId, NodeId, Phase, Reply, State, features};
+use atelier_state::{Command, Fail, Job, JobId, NodeId, Phase, Reply, State, features};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Feeds the log to the checker of versions, and counts what the coverage report lists.
@@ -61,6 +63,11 @@ impl Served {
                 let was_leased = before.job(fail.job).is_some_and(|job| job.lease().is_some());
                 is_forgiven = was_leased && attempts(before) == attempts(after);
                 self.forgiven.extend(is_forgiven.then_some(fail.job));
+
+                if was_leased && !is_forgiven && is_fault_of_model(before, fail) {
+                    let failed = self.checker.failed(names.number(fail.job), true, now);
+                    failed.map_err(|detail| ("versions", detail))?;
+                }
             }
             (
                 Command::Fail(fail) | Command::EndAttempt(fail, Cause::Worker | Cause::Model),
@@ -164,6 +171,14 @@ impl Served {
             *self.counts.entry(name.to_owned()).or_default() += 1;
         }
     }
+}
+
+/// Whether a defective version has failed a job that brings no weights, and that another could run.
+fn is_fault_of_model(state: &State, fail: &Fail) -> bool {
+    let is_plain = |job: &Job| loras_of(&job.submit.kind, &job.submit.parameters).is_empty();
+    fail.error.contains(DEFECTIVE_MODEL)
+        && state.job(fail.job).is_some_and(is_plain)
+        && !fits_no_stable_worker(state, fail.job)
 }
 
 /// Such a job uses up its attempts on the candidate, because it has nowhere else to go.
