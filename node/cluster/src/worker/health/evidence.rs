@@ -2,11 +2,14 @@
 
 use atelier_state::JobId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// The jobs that each set remembers.
 const JOBS_MAX: usize = 1_024;
 /// After so many kills during one job, it is presumed to exhaust the machine's memory by itself.
 const KILLS_EXCUSED_MAX: u32 = 5;
+/// Kills that are further apart have nothing to do with each other.
+const KILLS_GAP_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The failures of one worker since its last success.
 #[derive(Debug, Default)]
@@ -20,6 +23,7 @@ pub(super) struct Evidence {
     probe_misleads: bool,
     /// How often the engine was killed from outside during each job. A success does not reset it.
     kills: BTreeMap<JobId, u32>,
+    killed_at: Duration,
 }
 
 /// The failures in a row, the newest included.
@@ -50,16 +54,20 @@ impl Evidence {
         self.probe_misleads = true;
     }
 
-    /// Counts a kill from outside during `job`, and says whether the job is still excused. Neither a
-    /// probe nor another job shows that the killer has gone.
-    pub(super) fn excuses_kill(&mut self, job: JobId) -> bool {
+    /// Counts a kill from outside during `job`. It is excused if other jobs have met one too, since
+    /// neither a probe nor a success shows that the killer has gone.
+    pub(super) fn excuses_kill(&mut self, job: JobId, now: Duration) -> bool {
+        if now.saturating_sub(self.killed_at) > KILLS_GAP_MAX {
+            self.kills.clear();
+        }
         if self.kills.len() == JOBS_MAX && !self.kills.contains_key(&job) {
             self.kills.pop_first();
         }
+        self.killed_at = now;
 
         let kills = self.kills.entry(job).or_default();
         *kills = kills.saturating_add(1);
-        *kills <= KILLS_EXCUSED_MAX
+        *kills <= KILLS_EXCUSED_MAX && self.kills.len() > 1
     }
 
     /// Whether the worker is shown to be healthy, after `job` has failed on it and it was probed.

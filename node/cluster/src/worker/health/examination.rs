@@ -35,13 +35,15 @@ impl Health {
         let Some(engine) = self.parts.engine.as_deref() else { return Fitness::Untested };
         let rules = Rules::of(&self.part().settings);
         let streak = self.monitor().evidence.job_failed(job);
+        let is_excused = error.was_killed_from_outside()
+            && self.monitor().evidence.excuses_kill(job, self.parts.clock.now());
 
         let is_down =
             matches!(error.error, EngineError::Crashed(_)) || self.engine_info().is_none();
         if is_down && streak.is_first_failure && !is_last_attempt {
             return Fitness::Untested;
         }
-        if error.was_killed_from_outside() && self.monitor().evidence.excuses_kill(job) {
+        if is_excused {
             return Fitness::Sick;
         }
         if rules.failures > 0 && streak.jobs >= rules.failures {

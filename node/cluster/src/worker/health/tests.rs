@@ -124,15 +124,17 @@ fn a_served_request_counts_only_if_it_succeeds_elsewhere() {
 }
 
 #[test]
-fn a_job_is_excused_from_five_kills_although_others_succeed() {
+fn a_job_is_excused_from_five_kills_if_others_meet_them_too() {
     let mut evidence = Monitor::default().evidence;
-    for _ in 0..5 {
-        assert!(evidence.excuses_kill(JobId(1)));
+    assert!(!evidence.excuses_kill(JobId(1), s(0)));
+    assert!(!evidence.excuses_kill(JobId(1), s(1)), "it may be the cause");
+
+    for second in 2..7 {
+        assert!(evidence.excuses_kill(JobId(2), s(second)));
         evidence.job_succeeded();
     }
-
-    assert!(!evidence.excuses_kill(JobId(1)));
-    assert!(evidence.excuses_kill(JobId(2)));
+    assert!(!evidence.excuses_kill(JobId(2), s(7)));
+    assert!(!evidence.excuses_kill(JobId(3), s(1_000)), "the others are long ago");
 }
 
 #[test]
