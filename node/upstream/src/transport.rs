@@ -125,8 +125,33 @@ impl From<reqwest::Error> for Unavailable {
 
 /// Reads a response's body; `None` if it has more than `bytes_max`.
 pub(crate) async fn read_within(
+    response: Response,
+    bytes_max: usize,
+) -> reqwest::Result<Option<Vec<u8>>> {
+    read_with_progress(response, bytes_max, || ()).await
+}
+
+/// As [`read_within`], but fails when nothing arrives for `silence_max`.
+pub(crate) async fn read_unless_stalled(
+    response: Response,
+    bytes_max: usize,
+    silence_max: Duration,
+) -> Result<Option<Vec<u8>>, Unavailable> {
+    let progress = tokio::sync::Notify::new();
+    let stalled =
+        async { while tokio::time::timeout(silence_max, progress.notified()).await.is_ok() {} };
+
+    tokio::select! {
+        biased;
+        body = read_with_progress(response, bytes_max, || progress.notify_one()) => Ok(body?),
+        () = stalled => Err(Unavailable::Unresponsive),
+    }
+}
+
+async fn read_with_progress(
     mut response: Response,
     bytes_max: usize,
+    on_chunk: impl Fn(),
 ) -> reqwest::Result<Option<Vec<u8>>> {
     let announced = response.content_length().unwrap_or(0);
     if announced > bytes_max as u64 {
@@ -138,6 +163,7 @@ pub(crate) async fn read_within(
             return Ok(None);
         }
         body.extend_from_slice(&chunk);
+        on_chunk();
     }
     Ok(Some(body))
 }
@@ -154,4 +180,23 @@ pub(crate) fn describe(error: reqwest::Error) -> String {
 
 fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     error.source().map_or(error, root_cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio_stream::StreamExt;
+
+    async fn read_ten_bytes(pause_s: u64) -> Result<Option<Vec<u8>>, Unavailable> {
+        let chunks = tokio_stream::iter(0..10).map(|byte| Ok::<_, std::io::Error>(vec![byte]));
+        let body = reqwest::Body::wrap_stream(chunks.throttle(Duration::from_secs(pause_s)));
+        let response = Response::from(axum::http::Response::new(body));
+        read_unless_stalled(response, 10, Duration::from_secs(120)).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_download_ends_when_it_stalls_and_not_when_it_is_slow() {
+        assert!(matches!(read_ten_bytes(100).await, Ok(Some(body)) if body.len() == 10));
+        assert!(matches!(read_ten_bytes(130).await, Err(Unavailable::Unresponsive)));
+    }
 }

@@ -4,7 +4,7 @@ use super::compute;
 use super::history::{self, Entry};
 use crate::health::{CHECK_TIMEOUT, authorization, check_key};
 use crate::server::Server;
-use crate::transport::{Unavailable, read_within};
+use crate::transport::{Unavailable, read_unless_stalled};
 use atelier_proto::transfer::time_at_floor;
 use atelier_workflow::OutputFile;
 use atelier_workflow::json::without_non_finite;
@@ -124,9 +124,7 @@ impl<'a> Client<'a> {
         let response = timeout(SLOW_TIMEOUT, transport.send(transport.get(&path, &self.headers)));
         let response = response.await.map_err(|_| Unavailable::Unresponsive)??;
 
-        let (status, length) = (response.status(), response.content_length().unwrap_or(0));
-        let body = timeout(SLOW_TIMEOUT + time_at_floor(length), read_within(response, bytes_max));
-        Ok((status, body.await.map_err(|_| Unavailable::Unresponsive)??))
+        Ok((response.status(), read_unless_stalled(response, bytes_max, SLOW_TIMEOUT).await?))
     }
 
     /// Opens the socket for a client's events, and waits until the server has registered it.
