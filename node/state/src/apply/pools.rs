@@ -151,9 +151,10 @@ impl State {
     /// Ends the wait for the departed workers that a present one replaces.
     fn stop_awaiting_like(&mut self, node: NodeId, name: &str) {
         let pool = &self.pools[name];
-        let contents = self.contents_of(node, pool);
+        // A worker of release 0.3 has reported only its catalog.
+        let digests = [self.contents_of(node, pool), pool.catalogs.get(&node).copied()];
         let replaced =
-            pool.awaited.iter().filter(|(id, it)| **id == node || Some(**it) == contents);
+            pool.awaited.iter().filter(|(id, it)| **id == node || digests.contains(&Some(**it)));
         for id in Vec::from_iter(replaced.map(|(id, _)| *id)) {
             self.pools[name].awaited.remove(&id);
         }
@@ -175,6 +176,7 @@ impl State {
         }
         catalogs.insert(node, digest);
         self.undecline(node);
+        self.stop_awaiting_like(node, &name);
         Ok(())
     }
 

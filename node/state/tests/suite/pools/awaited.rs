@@ -37,6 +37,21 @@ fn a_job_waits_for_the_worker_that_could_run_it_until_one_like_it_joins() {
 }
 
 #[test]
+fn a_worker_that_reported_only_its_catalog_is_replaced_by_one_with_that_catalog() {
+    let mut rig = Rig::at_level(26);
+    let awaited = |rig: &Rig| rig.state.pool("studio").expect("it stays").awaited.len();
+    for step in ["join n5 serves=studio", "catalog n5 large", "remove n5"] {
+        rig.run(step);
+    }
+    assert_eq!(awaited(&rig), 1);
+
+    for step in ["join n6 serves=studio", "contents n6 models", "catalog n6 large"] {
+        rig.run(step);
+    }
+    assert_eq!(awaited(&rig), 0);
+}
+
+#[test]
 fn when_the_wait_ends_one_more_trial_fails_the_job() {
     let mut rig = declined_after("remove n5", "large");
     rig.run("stop-awaiting n5");
