@@ -15,6 +15,7 @@ use super::network::{Network, SimulatedDial};
 use super::plan::Shape;
 use super::pools::client::check_restored;
 use super::rest::{Broken, id_in_state};
+use super::sizes::waits_for_larger_worker;
 use super::webhooks::Receiver;
 use super::{Since, backups, orders};
 use crate::checkers::pools::POOL;
@@ -200,7 +201,8 @@ impl<'a> Neighbour<'a> {
         let unfinished: Vec<_> = unfinished.map(|(id, _)| *id).collect();
         let finished = |_| async {
             let is_over = |state: &State| {
-                unfinished.iter().filter_map(|id| state.job(*id)).all(|it| it.phase.is_terminal())
+                let mut jobs = unfinished.iter().filter_map(|id| state.job(*id));
+                jobs.all(|job| job.phase.is_terminal() || waits_for_larger_worker(state, job))
             };
             self.state().filter(is_over)
         };

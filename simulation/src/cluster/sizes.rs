@@ -7,6 +7,7 @@ use super::greedy::FloodKind;
 use super::plan::{ActKind, Plan, Shape};
 use crate::checkers::capacity::Workers;
 use crate::world::Rng;
+use atelier_state::capacity::AWAITED_WORKER;
 use atelier_state::{Job, NodeId, State};
 
 const GIB: u64 = 1 << 30;
@@ -67,6 +68,13 @@ impl Workers for Context {
         // The failures of a language model's server are not recorded.
         !(hardware.generates() || hardware.serves_pool()) || hardware.device.has_failed()
     }
+}
+
+/// Whether a job is too large for the present workers, and waits an hour for one that has left.
+pub(super) fn waits_for_larger_worker(state: &State, job: &Job) -> bool {
+    needed_bytes(&job.submit.parameters) > 0
+        && state.fleet().memory.contains_key(&AWAITED_WORKER)
+        && state.image_workers().all(|(node, _)| state.is_declined(job.id(), node))
 }
 
 /// Whether a job waits for a worker that it has not been tried on, and that runs another version
