@@ -8,15 +8,20 @@ use futures_util::future::poll_fn;
 use futures_util::{TryStreamExt, stream};
 use reqwest::header::{CONTENT_TYPE, HeaderMap};
 use reqwest::{Client, RequestBuilder, Response, StatusCode};
+use std::convert::Infallible;
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tonic::body::Body;
 use tonic::codegen::{Body as _, Service, http};
 
 /// Bytes of the response to a check or a probe; a longer one fails it.
 const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Bytes of an upload between two reports of progress.
+const CHUNK_BYTES: usize = 64 * 1024;
 
 pub(crate) struct Transport {
     pub(crate) url: String,
@@ -137,15 +142,34 @@ pub(crate) async fn read_unless_stalled(
     bytes_max: usize,
     silence_max: Duration,
 ) -> Result<Option<Vec<u8>>, Unavailable> {
-    let progress = tokio::sync::Notify::new();
+    let progress = Notify::new();
+    let read = read_with_progress(response, bytes_max, || progress.notify_one());
+    Ok(unless_stalled(&progress, silence_max, read).await??)
+}
+
+/// Awaits a transfer, but fails when `progress` is not notified for `silence_max`.
+pub(crate) async fn unless_stalled<T>(
+    progress: &Notify,
+    silence_max: Duration,
+    transfer: impl Future<Output = T>,
+) -> Result<T, Unavailable> {
     let stalled =
         async { while tokio::time::timeout(silence_max, progress.notified()).await.is_ok() {} };
 
     tokio::select! {
         biased;
-        body = read_with_progress(response, bytes_max, || progress.notify_one()) => Ok(body?),
+        outcome = transfer => Ok(outcome),
         () = stalled => Err(Unavailable::Unresponsive),
     }
+}
+
+/// Returns a request body that notifies `progress` whenever the connection takes a part of it.
+pub(crate) fn metered_body(content: Bytes, progress: Arc<Notify>) -> reqwest::Body {
+    let chunks = (0..content.len()).step_by(CHUNK_BYTES).map(move |start| {
+        progress.notify_one();
+        Ok::<_, Infallible>(content.slice(start..content.len().min(start + CHUNK_BYTES)))
+    });
+    reqwest::Body::wrap_stream(stream::iter(chunks))
 }
 
 async fn read_with_progress(
@@ -192,6 +216,21 @@ mod tests {
         let body = reqwest::Body::wrap_stream(chunks.throttle(Duration::from_secs(pause_s)));
         let response = Response::from(axum::http::Response::new(body));
         read_unless_stalled(response, 10, Duration::from_secs(120)).await
+    }
+
+    async fn upload_ten_chunks(pause_s: u64) -> Result<usize, Unavailable> {
+        let progress = Arc::new(Notify::new());
+        let body = metered_body(vec![7; 10 * CHUNK_BYTES - 1].into(), Arc::clone(&progress));
+        let chunks = Response::from(axum::http::Response::new(body)).bytes_stream();
+        let taken = chunks.throttle(Duration::from_secs(pause_s));
+        let bytes = taken.fold(0, |sum, chunk| sum + chunk.expect("it cannot fail").len());
+        unless_stalled(&progress, Duration::from_secs(120), bytes).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upload_ends_when_it_stalls_and_not_when_it_is_slow() {
+        assert_eq!(upload_ten_chunks(100).await.ok(), Some(10 * CHUNK_BYTES - 1));
+        assert!(matches!(upload_ten_chunks(130).await, Err(Unavailable::Unresponsive)));
     }
 
     #[tokio::test(start_paused = true)]

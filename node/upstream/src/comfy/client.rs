@@ -4,7 +4,7 @@ use super::compute;
 use super::history::{self, Entry};
 use crate::health::{CHECK_TIMEOUT, authorization, check_key};
 use crate::server::Server;
-use crate::transport::{Unavailable, read_unless_stalled};
+use crate::transport::{Unavailable, metered_body, read_unless_stalled, unless_stalled};
 use atelier_proto::transfer::time_at_floor;
 use atelier_workflow::OutputFile;
 use atelier_workflow::json::without_non_finite;
@@ -19,7 +19,9 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::client::generate_key;
@@ -30,6 +32,8 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 const JSON_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of a message on the socket; a longer one closes it.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes of an upload that a socket may have taken and not yet sent, so that they show no progress.
+const BUFFERED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// How long it may take to validate a prompt or to list the node classes. A file gets more time.
 pub(super) const SLOW_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -104,11 +108,16 @@ impl<'a> Client<'a> {
         content: Bytes,
     ) -> Result<StatusCode, Unavailable> {
         let length = content.len() as u64;
+        let progress = Arc::new(Notify::new());
+        let content = metered_body(content, Arc::clone(&progress));
         let file = Part::stream_with_length(content, length).file_name(name);
         let form = Form::new().text("subfolder", folder).text("overwrite", "true");
         let request = self.server.transport.post_to("/upload/image", &self.headers);
         let request = request.multipart(form.part("image", file));
-        Ok(self.fetch(request, SLOW_TIMEOUT + time_at_floor(length)).await?.0)
+
+        let silence_max = SLOW_TIMEOUT + time_at_floor(length.min(BUFFERED_BYTES_MAX));
+        let response = unless_stalled(&progress, silence_max, self.server.transport.send(request));
+        Ok(response.await??.status())
     }
 
     /// Fetches a file. Its content is `None` if it has more than `bytes_max`.
