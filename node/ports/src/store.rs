@@ -98,10 +98,15 @@ pub trait Store: Send + Sync + 'static {
 
 /// What brings a peer back whose directory is of no use any more. It keeps its address and gets a new id, since the old
 /// one has promised what nobody remembers.
-pub const COME_BACK: &str = "bring the node back under a new id: move the directory away and keep \
+pub const COME_BACK: &str = "bring the node back under a new id: `atelier deploy bundle URL | ssh \
+     root@HOST atelier deploy install --fresh`. Without bundles, move the directory away and keep \
      it for inspection, start the node with an empty directory and `--join URL --token TOKEN` \
      (another node's URL), then replace the old member with `atelier member replace ID --by \
      OWN-URL`";
+
+/// The commands that add a machine to a running cluster under a new id, with an empty directory.
+pub const REJOIN: &str = "`atelier deploy bundle URL | ssh root@HOST atelier deploy install \
+     --fresh` or, without bundles, `atelierd start --join URL --token TOKEN`";
 
 /// Why a store did not do it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -49,12 +49,14 @@ pub(super) struct OwnDisk {
 }
 
 /// What a node says of its disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DiskReport {
     /// Its id; none from a version that has none.
     pub(super) id: Option<DiskId>,
     /// It has never taken part in anything.
     pub(super) blank: bool,
+    /// The address in its configuration; empty from a version that does not report it.
+    pub(super) address: String,
 }
 
 impl OwnDisk {
@@ -90,6 +92,11 @@ impl OwnDisk {
              restore the old directory, or {COME_BACK}"
         );
         self.unfit.get_or_init(|| reason).clone()
+    }
+
+    /// Keeps this node out of the cluster until it restarts.
+    pub(super) fn stay_out(&self, reason: String) {
+        self.unfit.get_or_init(|| reason);
     }
 
     /// Notes that this directory lacks an entry that the node has acknowledged, here and on the disk.
@@ -199,20 +206,29 @@ pub(super) async fn ask(
     node: u64,
     address: &str,
 ) -> Result<DiskReport, Status> {
+    let request = pb::DiskRequest { cluster: cluster.to_owned(), to: node, ..Default::default() };
+    send(dial, address, request).await
+}
+
+/// As [`ask`], with any request.
+pub(super) async fn send(
+    dial: &dyn Dial,
+    address: &str,
+    request: pb::DiskRequest,
+) -> Result<DiskReport, Status> {
     let line = dial.line(address, Purpose::Control);
     let line = line.map_err(|error| Status::invalid_argument(error.to_string()))?;
     let mut client = RaftClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let request = pb::DiskRequest { cluster: cluster.to_owned(), to: node };
     let answer = tokio::time::timeout(Duration::from_millis(ASK_MS), client.disk(request)).await;
     match answer {
         Ok(Ok(reply)) => {
-            let pb::DiskReply { disk, blank } = reply.into_inner();
+            let pb::DiskReply { disk, blank, address } = reply.into_inner();
             let id = DiskId::from_bytes(&disk);
-            Ok(DiskReport { id, blank })
+            Ok(DiskReport { id, blank, address })
         }
         // A version that has no ids takes part as it always did.
         Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-            Ok(DiskReport { id: None, blank: true })
+            Ok(DiskReport { blank: true, ..DiskReport::default() })
         }
         Ok(Err(status)) => Err(status),
         Err(_) => Err(Status::deadline_exceeded(format!("no answer within {ASK_MS} ms"))),

@@ -25,6 +25,7 @@
 
 pub mod codec;
 
+mod addresses;
 mod apply;
 mod compaction;
 mod disk_identity;

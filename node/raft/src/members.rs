@@ -157,6 +157,11 @@ impl RaftNode {
         }
     }
 
+    /// Keeps an empty node from founding or joining a cluster until it restarts. Its status has the reason.
+    pub fn stay_out(&self, reason: String) {
+        self.inner.disk.stay_out(reason);
+    }
+
     /// Says whether this node belongs to a cluster, or did; yes where it cannot tell.
     pub async fn is_initialized(&self) -> bool {
         self.inner.raft.is_initialized().await.unwrap_or(true)
@@ -171,7 +176,8 @@ impl RaftNode {
         let mut found = BTreeMap::new();
         let mut silent = BTreeSet::new();
         for (node, address) in members {
-            let mut report = Ok(DiskReport { id: Some(own.id), blank: true });
+            let mut report =
+                Ok(DiskReport { id: Some(own.id), blank: true, ..DiskReport::default() });
             if node != options.node {
                 report =
                     disk_identity::ask(dial.as_ref(), &options.cluster, node.0, &address).await;

@@ -7,6 +7,7 @@
 //! Entries travel on one long stream for each follower. A task of its own takes them from openraft and stops with
 //! the replies, since openraft shares what the request stream holds with the stream that comes after it.
 
+use super::addresses::Addresses;
 use super::codec::{self, DecodeError, SnapshotHead, Target};
 use super::disk_identity::{self, Disks};
 use super::snapshots::SnapshotData;
@@ -33,7 +34,7 @@ use std::error::Error;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -57,10 +58,10 @@ const LINES_MAX: usize = 256;
 /// Makes the connections to peers, and keeps the lines for those that openraft makes later.
 pub(super) struct NetworkFactory {
     cluster: String,
-    dial: Arc<dyn Dial>,
     disks: Disks,
     heard: Heard,
-    lines: BTreeMap<(String, Purpose), Line>,
+    addresses: Arc<Addresses>,
+    lines: Arc<Lines>,
 }
 
 /// One peer. Votes go over the connection of heartbeats, whatever else this one is for.
@@ -69,9 +70,18 @@ pub(super) struct Network {
     // A node with another disk than this one refuses. It may be promoted, and so learned, after this was made.
     disks: Disks,
     heard: Heard,
-    heartbeats: bool,
+    purpose: Purpose,
+    // Where the peer was when this was made, and the connections to there.
+    address: String,
     client: Client,
     election: Client,
+    addresses: Arc<Addresses>,
+    lines: Arc<Lines>,
+}
+
+struct Lines {
+    dial: Arc<dyn Dial>,
+    open: Mutex<BTreeMap<(String, Purpose), Line>>,
 }
 
 type Client = Result<RaftClient<Line>, String>;
@@ -82,8 +92,10 @@ impl NetworkFactory {
         dial: Arc<dyn Dial>,
         disks: Disks,
         heard: Heard,
+        addresses: Arc<Addresses>,
     ) -> NetworkFactory {
-        NetworkFactory { cluster, dial, disks, heard, lines: BTreeMap::new() }
+        let lines = Arc::new(Lines { dial, open: Mutex::default() });
+        NetworkFactory { cluster, disks, heard, addresses, lines }
     }
 
     fn network(&mut self, to: u64, member: &str, purpose: Purpose) -> Network {
@@ -93,9 +105,12 @@ impl NetworkFactory {
             target: Target { cluster: self.cluster.clone(), to },
             disks: self.disks.clone(),
             heard: self.heard.clone(),
-            heartbeats: purpose == Purpose::Election,
-            client: self.client(address, purpose),
-            election: self.client(address, Purpose::Election),
+            purpose,
+            address: address.to_owned(),
+            client: self.lines.client(address, purpose),
+            election: self.lines.client(address, Purpose::Election),
+            addresses: self.addresses.clone(),
+            lines: self.lines.clone(),
         }
     }
 
@@ -103,24 +118,27 @@ impl NetworkFactory {
     pub(super) fn voter(&mut self, to: u64, member: &str) -> Network {
         self.network(to, member, Purpose::Election)
     }
+}
 
-    fn client(&mut self, address: &str, purpose: Purpose) -> Client {
+impl Lines {
+    fn client(&self, address: &str, purpose: Purpose) -> Client {
         let client = RaftClient::new(self.line(address, purpose)?);
         Ok(client
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    fn line(&mut self, address: &str, purpose: Purpose) -> Result<Line, String> {
+    fn line(&self, address: &str, purpose: Purpose) -> Result<Line, String> {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (address.to_owned(), purpose);
-        if let Some(line) = self.lines.get(&key) {
+        if let Some(line) = open.get(&key) {
             return Ok(line.clone());
         }
         let line = self.dial.line(address, purpose).map_err(|error| error.to_string())?;
-        if self.lines.len() >= LINES_MAX {
-            self.lines.clear();
+        if open.len() >= LINES_MAX {
+            open.clear();
         }
-        self.lines.insert(key, line.clone());
+        open.insert(key, line.clone());
         Ok(line)
     }
 }
@@ -142,6 +160,16 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 }
 
 impl Network {
+    /// Returns the client for this network's purpose or for elections, at the peer's current address.
+    fn client(&self, purpose: Purpose) -> Result<RaftClient<Line>, RPCError<TypeConfig>> {
+        let client = match self.addresses.other_than(self.target.to, &self.address) {
+            Some(address) => self.lines.client(&address, purpose),
+            None if purpose == Purpose::Election => self.election.clone(),
+            None => self.client.clone(),
+        };
+        client.map_err(|reason| Unreachable::from_string(reason).into())
+    }
+
     fn meant<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         disk_identity::mean(&mut request, self.disks.of(self.target.to));
@@ -160,7 +188,7 @@ impl Network {
         request: &AppendEntriesRequest<TypeConfig>,
         deadline: Duration,
     ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let mut client = reachable(&self.client)?;
+        let mut client = self.client(self.purpose)?;
         let request = codec::append_request_to_proto(&self.target, request);
         let called = within(deadline, |deadline| async move {
             let reply = client.heartbeat(self.timed(request, deadline)).await;
@@ -184,7 +212,7 @@ impl Network {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let mut client = reachable(&self.client)?;
+        let mut client = self.client(self.purpose)?;
         // openraft waits inside its stream of requests after a failure. Without asking it first, a peer that
         // refuses connections would be called again at once, for ever.
         let Some(first) = input.next().await else { return Ok(Box::pin(stream::empty())) };
@@ -218,7 +246,7 @@ impl Network {
         timeout: Duration,
         pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let mut client = reachable(&self.election)?;
+        let mut client = self.client(Purpose::Election)?;
         let request = codec::vote_request_to_proto(&self.target, request);
         let reply = within(timeout, |deadline| async move {
             let request = self.timed(request, deadline);
@@ -308,7 +336,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            if !self.heartbeats {
+            if self.purpose != Purpose::Election {
                 let replies: BoxStream<'s, AppendItem> = self.append(input).await?;
                 return Ok(replies);
             }
@@ -348,7 +376,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let mut client = reachable(&self.client)?;
+        let mut client = self.client(self.purpose)?;
         let data = snapshot.snapshot;
         let bytes = data.len();
         let head = SnapshotHead { vote, meta: snapshot.meta, bytes };
@@ -370,7 +398,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let mut client = reachable(&self.election)?;
+        let mut client = self.client(Purpose::Election)?;
         let request = codec::transfer_request_to_proto(&self.target, &request);
         let call = |deadline| client.transfer_leader(self.timed(request, deadline));
         within(control_timeout(&option), call).await?;
@@ -397,10 +425,6 @@ impl Stream for Chunks {
         let chunk = |data| pb::SnapshotChunk { data, ..pb::SnapshotChunk::default() };
         self.parts.poll_next_unpin(context).map(|data| data.map(chunk))
     }
-}
-
-fn reachable(client: &Client) -> Result<RaftClient<Line>, RPCError<TypeConfig>> {
-    client.clone().map_err(|reason| Unreachable::from_string(reason).into())
 }
 
 async fn within<T, F>(

@@ -1,5 +1,6 @@
 //! One Raft participant: its runtime, its start and its end, and proposals.
 
+use super::addresses::{Addresses, Moves};
 use super::apply::{Marks, StateMachine};
 use super::codec;
 use super::disk_identity::{self, Disks, OwnDisk};
@@ -48,6 +49,7 @@ pub(super) struct Inner {
     pub(super) disk: OwnDisk,
     pub(super) disks: Disks,
     pub(super) heard: Heard,
+    pub(super) moves: Moves,
     doubts: Doubts,
     read_index: ReadIndex,
     view: watch::Receiver<View>,
@@ -108,10 +110,10 @@ impl RaftNode {
         let (machine, view) = loaded.machine;
         let marks = machine.marks();
         let (log_bytes, log_thread) = (loaded.log.bytes(), loaded.log_thread);
-        let (disks, heard) = (Disks::default(), Heard::default());
+        let (disks, heard, addresses): (Disks, Heard, Arc<Addresses>) = Default::default();
         let network = || {
             let (cluster, disks) = (options.cluster.clone(), disks.clone());
-            NetworkFactory::new(cluster, dial.clone(), disks, heard.clone())
+            NetworkFactory::new(cluster, dial.clone(), disks, heard.clone(), addresses.clone())
         };
         let (network, asking) = (network(), network());
         let node = options.node.0;
@@ -122,6 +124,7 @@ impl RaftNode {
         let raft = raft.map_err(|error| raft_error(&error))?;
         let watched = (log_bytes, heard.clone(), disk.clone());
         let status = spawn_status(&home, &raft, &options, watched);
+        addresses.status.get_or_init(|| status.clone());
         tracing::info!(node, cluster = options.cluster, address = options.address, "raft started");
         let doubts = Doubts::default();
         let succession = Succession {
@@ -139,6 +142,7 @@ impl RaftNode {
         let at_once = AtOnce::new(view.clone().into(), trusted.subscribe());
         let inner = Inner {
             confluence: Confluence::start(&home, raft.clone(), at_once),
+            moves: Moves::new(raft.clone(), options.clone(), dial.clone(), addresses),
             raft,
             options,
             status,
@@ -160,9 +164,16 @@ impl RaftNode {
 
     /// Makes the gRPC service that the other peers call.
     pub fn service(&self) -> RaftServer<RaftService> {
-        let Inner { raft, options, disk, heard, doubts, .. } = &*self.inner;
+        let Inner { raft, options, disk, heard, doubts, moves, .. } = &*self.inner;
         let cluster = options.cluster.clone();
-        RaftService::server(raft.clone(), cluster, disk.clone(), heard.clone(), doubts.clone())
+        RaftService::server(
+            raft.clone(),
+            cluster,
+            disk.clone(),
+            heard.clone(),
+            doubts.clone(),
+            moves.clone(),
+        )
     }
 
     /// Says why this node takes no part any more; none while it does.

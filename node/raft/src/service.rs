@@ -3,6 +3,7 @@
 //! Each request names the cluster and the node that it is meant for. One that reached the wrong node is refused:
 //! a vote that another node gave in its place could elect two leaders.
 
+use super::addresses::Moves;
 use super::codec::{self, DecodeError, SnapshotHead};
 use super::disk_identity::OwnDisk;
 use super::fast_failover::Doubts;
@@ -35,6 +36,7 @@ pub struct RaftService {
     disk: OwnDisk,
     heard: Heard,
     doubts: Doubts,
+    moves: Moves,
 }
 
 impl RaftService {
@@ -44,8 +46,9 @@ impl RaftService {
         disk: OwnDisk,
         heard: Heard,
         doubts: Doubts,
+        moves: Moves,
     ) -> RaftServer<RaftService> {
-        RaftServer::new(RaftService { raft, cluster, disk, heard, doubts })
+        RaftServer::new(RaftService { raft, cluster, disk, heard, doubts, moves })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
@@ -199,11 +202,17 @@ impl raft_server::Raft for RaftService {
         request: Request<pb::DiskRequest>,
     ) -> Result<Response<pb::DiskReply>, Status> {
         let request = request.into_inner();
-        self.check_target(&request.cluster, request.to)?;
+        self.check_cluster(&request.cluster)?;
+        if request.moved_node != 0 {
+            self.moves.follow_in_background(request.moved_node, request.moved_to, request.to == 0);
+        }
+
+        check_node(self.disk.node, request.to)?;
         let blank = !self.raft.is_initialized().await.map_err(stopped)?;
         Ok(Response::new(pb::DiskReply {
             disk: Bytes::copy_from_slice(self.disk.id.as_bytes()),
             blank,
+            address: self.moves.own_address().to_owned(),
         }))
     }
 

@@ -242,6 +242,29 @@ pub fn check_fit(store: &dyn Store) -> Result<(), LoadError> {
     Err(LoadError::Corrupt { place: store.place(Tree::Log), at: "its end".to_owned(), reason })
 }
 
+/// Removes the marks of a store that has never held a vote, an entry or a snapshot, so that it is
+/// new again. Any other store stays as it is. Blocks.
+///
+/// # Errors
+/// When it cannot be read or written.
+pub fn release_if_unused(store: &dyn Store) -> Result<(), StoreError> {
+    const MARKS: [&[u8]; 3] = [KEY, DISK_KEY, SUCCESSOR_KEY];
+    for tree in Tree::ALL {
+        let keys = store.keys(tree, b"", &[u8::MAX; 2], MARKS.len() + 1)?;
+        if keys.iter().any(|key| !MARKS.contains(&&**key)) {
+            return Ok(());
+        }
+    }
+
+    // In the reverse order of `claim`, so that a crash leaves a state that it accepts.
+    for tree in [Tree::State, Tree::Log] {
+        let mut batch = Batch::new();
+        MARKS.into_iter().for_each(|key| batch.remove(key));
+        store.write(tree, batch)?;
+    }
+    Ok(())
+}
+
 fn is_empty(store: &dyn Store, tree: Tree) -> Result<bool, LoadError> {
     Ok(store.scan(tree, b"", &[u8::MAX; 2], 1)?.is_empty())
 }

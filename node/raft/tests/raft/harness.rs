@@ -72,6 +72,14 @@ impl Cluster {
         self.start_as(id, "test").await;
     }
 
+    /// Starts a node that has stopped at another address.
+    pub(crate) async fn start_elsewhere(&mut self, id: u64) {
+        // Holding the old port keeps the system from choosing it again.
+        let old = bind(self.places.remove(&id).expect("it has run")).await;
+        self.start(id).await;
+        drop(old);
+    }
+
     /// Opens the store of a node that does not run.
     pub(crate) fn store(&self, id: u64) -> SledStore {
         open(&self.path(id))

@@ -5,6 +5,7 @@ mod damage;
 mod emptied;
 mod harness;
 mod kill;
+mod moved;
 mod ports;
 mod power;
 mod start;
