@@ -86,6 +86,10 @@ pub(crate) struct Start {
     /// Become a voter after joining and catching up (promote).
     #[arg(long)]
     promote: bool,
+    /// For a service manager: exit with 2 instead of 1 if the cluster has removed or replaced this
+    /// node, since a restart cannot help.
+    #[arg(long)]
+    pub(crate) supervised: bool,
     /// Join as a worker that never votes and is removed when it ends (ephemeral). In a cluster with
     /// TLS, use --join https://…; no certificate is needed.
     #[arg(long)]

@@ -46,8 +46,12 @@ pub(crate) fn start(config: &Config) -> Result<Log> {
         LogFormat::Json => json(writer),
     }];
 
+    // A directory on a missing mount must not keep a voter from starting.
+    let has_directory = !config.log_directory.as_os_str().is_empty();
+    let uncreated =
+        has_directory.then(|| std::fs::create_dir_all(&config.log_directory).err()).flatten();
     let mut kept = None;
-    if !config.log_directory.as_os_str().is_empty() {
+    if has_directory && uncreated.is_none() {
         let own = own(&config.log_directory)?;
         let (writer, worker) = files(config)?;
         sinks.push(json(writer));
@@ -55,6 +59,10 @@ pub(crate) fn start(config: &Config) -> Result<Log> {
     }
     tracing_subscriber::registry().with(sinks).with(filter(&config.log)?).init();
 
+    if let Some(error) = uncreated {
+        let directory = config.log_directory.display();
+        tracing::error!(%directory, %error, "cannot create log_directory; no log files until a restart");
+    }
     for word in unknown_levels(&config.log) {
         tracing::warn!(
             "log filter: `{word}` is not a level, so it is read as a module; the levels are off, \

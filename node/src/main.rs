@@ -20,6 +20,7 @@ mod logging;
 mod loras;
 mod manual;
 mod model;
+mod ownership;
 mod plan;
 mod recover;
 mod rehearsal;
@@ -30,11 +31,11 @@ mod traces;
 mod verify;
 mod worker_token;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use atelier_diffusion::{BackendChoice, LoadSettings, cuda};
 use atelier_peer::config::{Config, Faults, Sources};
 use atelier_peer::peer::{
-    Instruments, RunError, Signals, WorkerSetup, claim_directory, run, run_worker,
+    Instruments, NodeEnd, RunError, Signals, WorkerSetup, claim_directory, run_node, run_worker,
 };
 use atelier_proto::worker_token::WorkerToken;
 use clap::Parser;
@@ -98,7 +99,7 @@ fn start(arguments: &Start) -> Result<ExitCode> {
         return Ok(print_config(&sources));
     }
     match Config::load_for_start(&sources) {
-        Ok(config) => serve(config, None),
+        Ok(config) => serve(config, None, arguments.supervised),
         Err(faults) => Ok(misconfigured(&faults)),
     }
 }
@@ -112,13 +113,13 @@ fn worker(arguments: &Worker) -> Result<ExitCode> {
         return Ok(misused(&fault));
     }
     match Config::load_for_worker(&arguments.sources()?) {
-        Ok(config) => serve(config, Some(token)),
+        Ok(config) => serve(config, Some(token), false),
         Err(faults) => Ok(misconfigured(&faults)),
     }
 }
 
 /// Runs a node or a worker until it ends.
-fn serve(mut config: Config, token: Option<WorkerToken>) -> Result<ExitCode> {
+fn serve(mut config: Config, token: Option<WorkerToken>, is_supervised: bool) -> Result<ExitCode> {
     let _directory = claim_directory(&mut config)?;
     let log = logging::start(&config)?;
     allow_open_files();
@@ -139,8 +140,11 @@ fn serve(mut config: Config, token: Option<WorkerToken>) -> Result<ExitCode> {
             cards: Some(cards::start()),
         };
         let ended = match worker {
-            Some(setup) => run_worker(config, setup, signals, places, instruments).await,
-            None => run(config, signals, places, instruments).await,
+            Some(setup) => {
+                let ended = run_worker(config, setup, signals, places, instruments).await;
+                ended.map(|()| NodeEnd::Stopped)
+            }
+            None => run_node(config, signals, places, instruments).await,
         };
         if matches!(ended, Err(RunError::Impatient)) {
             return Ok(ExitCode::from(INTERRUPTED));
@@ -148,7 +152,13 @@ fn serve(mut config: Config, token: Option<WorkerToken>) -> Result<ExitCode> {
         if let Some(collector) = collector {
             collector.end().await;
         }
-        Ok(ended.map(|()| ExitCode::SUCCESS)?)
+        match ended {
+            Ok(NodeEnd::Expelled(why)) if is_supervised => Ok(misused(&why)),
+            Ok(NodeEnd::Expelled(why)) => Err(anyhow!(why)),
+            Ok(_) => Ok(ExitCode::SUCCESS),
+            Err(error) if is_supervised && error.is_expulsion() => Ok(misused(&error)),
+            Err(error) => Err(error.into()),
+        }
     });
     // Nothing is waited for: what must be on the disk is there.
     runtime.shutdown_background();

@@ -8,15 +8,19 @@ use atelier_net::system::{SystemClock, SystemEntropy};
 use atelier_peer::config::{Config, Fault, Faults};
 use atelier_peer::peer::{Others, others_of_survivor};
 use atelier_ports::lineage::base_of;
+use atelier_ports::store::REJOIN;
 use atelier_ports::{Clock, Entropy, Store};
 use atelier_raft::{RecoverError, Recovered, Recovery, recover};
 use atelier_storage::{OpenError, SledStore, identity};
 
 use crate::cli::{Recover, sources_of};
 use crate::misconfigured;
+use crate::ownership::keeping_owner;
 
 /// What is there speaks against it, or it was not said that the majority is lost.
 const CONFLICT: u8 = 4;
+/// How a node that `atelier deploy install` has set up is started.
+pub(crate) const START_SERVICE: &str = "systemctl start atelierd, supervisorctl start atelierd";
 
 /// Looks, tells, and recovers where that is meant.
 ///
@@ -43,7 +47,7 @@ fn speaks_against(error: &anyhow::Error) -> bool {
 }
 
 fn try_to(arguments: &Recover) -> Result<ExitCode> {
-    let (mut config, mut faults) = Config::read(&sources_of(&arguments.config)?);
+    let (config, mut faults) = Config::read(&sources_of(&arguments.config)?);
     // The directory knows the id; a peer that has joined was never told it. And nothing is drawn here.
     faults.retain(|fault| fault.key != "node" && !fault.key.starts_with("engine."));
     let place = config.data.display().to_string();
@@ -55,6 +59,12 @@ fn try_to(arguments: &Recover) -> Result<ExitCode> {
     if !faults.is_empty() {
         return Ok(misconfigured(&Faults(faults)));
     }
+
+    let data = config.data.clone();
+    keeping_owner(&data, Some(&arguments.config), || recover_directory(arguments, config))
+}
+
+fn recover_directory(arguments: &Recover, mut config: Config) -> Result<ExitCode> {
     let store = SledStore::open(&config.data)?;
     let store: Arc<dyn Store> = Arc::new(store);
     let was_told_its_id = config.node > 0;
@@ -109,7 +119,7 @@ fn objection(others: Others, seen: &Recovered) -> Option<String> {
         Others::Lost => None,
         Others::Majority(living) => Some(format!(
             "recovery is not needed: this node has a quorum with {} of cluster {}\n\
-             hint: start this node normally: atelierd start --config FILE\n\
+             hint: start this node normally: {START_SERVICE}, or atelierd start --config FILE\n\
              hint: to recover without the other nodes anyway, stop them first",
             named(&living),
             seen.lineage_before
@@ -132,7 +142,7 @@ fn objection(others: Others, seen: &Recovered) -> Option<String> {
         Others::Recovered { cluster, node } => Some(format!(
             "cluster {} was recovered as {cluster} already, and node {node} belongs to it\n\
              hint: keep this data directory for inspection, and rejoin with an empty one: \
-             atelierd start --join URL --token TOKEN --promote --data EMPTY …",
+             {REJOIN}",
             seen.lineage_before
         )),
     }
@@ -203,8 +213,8 @@ fn tell(seen: &Recovered, json: bool, start: Option<&str>) {
             "recovered as cluster {lineage}; removed voters: {lost}\n\
              do not restart them: they exit if they reach this node, but a majority that cannot \
              reach it would accept jobs as a separate cluster\n\
-             start this node before you change any other survivor: {start}\n\
-             then add nodes: atelierd start --join URL --token TOKEN --promote --data EMPTY …"
+             start this node before you change any other survivor: {START_SERVICE}, or {start}\n\
+             then add each other node, a voter with --promote: {REJOIN}"
         );
     } else {
         println!("recovery would remove these voters and start a new lineage: {lost}");

@@ -18,13 +18,15 @@ use atelier_net::system::{SystemClock, SystemEntropy};
 use atelier_peer::config::Config;
 use atelier_peer::peer::{majority_beside, replace_keys, restore_all};
 use atelier_ports::blobs::BlobStore;
+use atelier_ports::store::REJOIN;
 use atelier_ports::{Clock, Entropy};
 use tokio::runtime::Runtime;
 
 use crate::bucket::with_standard_variables;
 use crate::cli::{Restore, sources};
 use crate::misconfigured;
-use crate::recover::named;
+use crate::ownership::keeping_owner;
+use crate::recover::{START_SERVICE, named};
 
 /// The backup lacks images or model files.
 const PARTIAL: u8 = 7;
@@ -74,8 +76,11 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
     let closes = !backup.state.auth().is_configured && config.auth.admin_key.is_some();
     let key = arguments.drop_keys.then(|| replace_keys(&mut backup, closes, &entropy, now_ms));
     let key = key.transpose()?.flatten();
-    let restored = runtime.block_on(restore_all(&backup, &config, now_ms, chance));
-    let Restoration { cluster, contents } = restored.map_err(|error| explain(error, &config))?;
+    let Restoration { cluster, contents } =
+        keeping_owner(&config.data, arguments.config.as_deref(), || {
+            let restored = runtime.block_on(restore_all(&backup, &config, now_ms, chance));
+            restored.map_err(|error| explain(error, &config))
+        })?;
     tell_contents(&contents);
     if let Some(key) = key {
         println!("the only API key is now this admin key, which is not shown again:\n  {key}");
@@ -88,8 +93,10 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
     }
     println!(
         "restored into {} as cluster {cluster}\n\
-         start this node: atelierd start --config FILE\n\
-         then each other node, with an empty data directory (a learner without --promote): \
+         start this node: {START_SERVICE}, or atelierd start --config FILE\n\
+         then add each other node (a learner without --promote): atelier deploy bundle URL \
+         --promote | ssh root@HOST atelier deploy install --fresh\n\
+         or, without bundles and with an empty data directory: \
          atelierd start --config ITS_FILE --join {} --promote",
         config.data.display(),
         config.advertised(),
@@ -181,8 +188,7 @@ fn check_lost(runtime: &Runtime, config: &Config, backup: &Backup) -> Result<()>
     anyhow::ensure!(
         living.is_empty(),
         "cluster {} still has a quorum ({}), and a restore would create a second cluster; \
-         rejoin with an empty data directory (`atelierd start --join URL --token TOKEN \
-         --promote`), or stop those nodes first to replace them",
+         rejoin with an empty data directory ({REJOIN}), or stop those nodes first to replace them",
         backup.head.cluster,
         named(&living)
     );

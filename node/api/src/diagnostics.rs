@@ -8,6 +8,7 @@
 pub(crate) mod archive;
 mod backups;
 mod cluster;
+mod other_cluster;
 mod shared;
 mod shared_config;
 mod versions;
@@ -106,6 +107,8 @@ pub struct Diagnostics {
     examination: SharedExamination,
     /// The configuration key `primary_region`; empty for none.
     pub(crate) configured_primary: String,
+    /// The configuration key `learners`.
+    pub(crate) configured_learners: Vec<String>,
 }
 
 impl Diagnostics {
@@ -132,6 +135,7 @@ impl Diagnostics {
             mounts: Default::default(),
             examination: Default::default(),
             configured_primary: Default::default(),
+            configured_learners: Default::default(),
         }
     }
 
@@ -165,8 +169,8 @@ impl Diagnostics {
         let ways = join_all(others.map(|(node, address)| self.way_to(&status, *node, address)));
         let (disk, backups) = (self.check_disk(), self.check_backups());
         let (model, config) = (self.check_model(&engines), self.check_shared_config(&status));
-        let (disk, backups, (model, model_files), ways, config) =
-            tokio::join!(disk, backups, model, ways, config);
+        let (disk, backups, (model, model_files), ways, config, learners) =
+            tokio::join!(disk, backups, model, ways, config, self.check_learners(&status));
         let mut findings = [vec![part_in_raft(&status)], disk].concat();
         let usage = self.artifacts.usage();
         findings.extend(usage.map(|it| rules::image_store(it.bytes, it.bytes_max, it.is_full)));
@@ -182,7 +186,7 @@ impl Diagnostics {
         findings.extend(model);
         findings.extend(versions::check(&state, &status, now_ms));
         findings.extend(configured_primary(&state, &self.configured_primary));
-        findings.extend(ways.into_iter().chain(config));
+        findings.extend(ways.into_iter().chain(config).chain(learners));
         let view = self.replica.view();
         let state_digest = small_digest(&view.state).await.unwrap_or_default();
         wire::ExamineReply {
@@ -338,6 +342,9 @@ impl Diagnostics {
                 false => text::fix_wrong_process(),
             };
             return fail(found, fix);
+        }
+        if let Some(finding) = self.compare_cluster(address, &greeted) {
+            return finding;
         }
         let half_ms = u64::try_from(round_trip.as_millis() / 2).unwrap_or(u64::MAX);
         let skew = self.clock.own_wall_ms().saturating_sub(half_ms).abs_diff(greeted.wall_ms);

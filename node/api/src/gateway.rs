@@ -238,4 +238,11 @@ impl Gateway {
         region.clone_into(&mut self.diagnostics.configured_primary);
         self
     }
+
+    /// Sets the configuration key `learners`. The diagnostics check that they are in this cluster.
+    #[must_use]
+    pub fn with_configured_learners(mut self, addresses: &[String]) -> Gateway {
+        addresses.clone_into(&mut self.diagnostics.configured_learners);
+        self
+    }
 }

@@ -122,6 +122,7 @@ pub struct PeerService {
     arrivals: Semaphore,
     departures: Arc<Semaphore>,
     shared_config: BTreeMap<String, String>,
+    http_origin: String,
     engine: Option<Arc<dyn Engine>>,
 }
 
@@ -134,6 +135,7 @@ impl PeerService {
             arrivals: Semaphore::new(ARRIVALS_MAX),
             departures: Arc::new(Semaphore::new(DEPARTURES_MAX)),
             shared_config: BTreeMap::new(),
+            http_origin: String::new(),
             engine: None,
         }
     }
@@ -142,6 +144,12 @@ impl PeerService {
     #[must_use]
     pub fn with_shared_config(self, shared_config: BTreeMap<String, String>) -> PeerService {
         PeerService { shared_config, ..self }
+    }
+
+    /// Sets the origin at which `Greet` says that browsers reach this node.
+    #[must_use]
+    pub fn with_http_origin(self, http_origin: String) -> PeerService {
+        PeerService { http_origin, ..self }
     }
 
     /// Sets the engine whose capacity for ControlNets `Greet` reports.
@@ -449,6 +457,7 @@ impl Peer for PeerService {
             drawer,
             controlnet_capacity: self.engine.as_ref().and_then(|it| it.controlnet_capacity()),
             shared_config: self.shared_config.clone().into_iter().collect(),
+            http_origin: self.http_origin.clone(),
             removed,
             wants_vote: self.parts.promote && is_newcomer,
             cluster: self.parts.cluster.clone(),

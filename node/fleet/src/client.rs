@@ -99,6 +99,8 @@ pub struct WorkerParts {
 pub struct WorkerOptions {
     /// Of permanent nodes, each `http://host:port`.
     pub addresses: Vec<String>,
+    /// What [`RemoteWorker::nodes`] returned before a restart. These are tried after `addresses`.
+    pub remembered: Vec<String>,
     /// What it authenticates with.
     pub credential: Credential,
     /// Its host name, for display.
@@ -179,6 +181,7 @@ impl WorkerOptions {
     pub fn new(addresses: Vec<String>, credential: Credential) -> WorkerOptions {
         WorkerOptions {
             addresses,
+            remembered: Vec::new(),
             credential,
             host: String::new(),
             region: String::new(),
@@ -236,6 +239,11 @@ impl RemoteWorker {
     /// Returns the address of its node; `None` while no node acknowledges its heartbeats.
     pub fn attached_to(&self) -> Option<String> {
         self.remote.attached.borrow().as_ref().map(|connection| connection.address.clone())
+    }
+
+    /// Returns the addresses of the permanent nodes, as the cluster last named them.
+    pub fn nodes(&self) -> Vec<String> {
+        self.remote.nodes.lock().iter().map(|node| node.address.clone()).collect()
     }
 
     /// Lists why it cannot run jobs now; empty if it is ready.

@@ -21,6 +21,8 @@ pub struct Facts {
     pub unformed: Option<Unformed>,
     /// The error of each of a client's endpoints that is no member's address.
     pub silent_endpoints: Vec<String>,
+    /// The cluster id that each of a client's endpoints reports.
+    pub cluster_ids: Vec<(String, u64)>,
     /// The model registry.
     pub models: Option<wire::ModelsReply>,
     /// The regions and the health of the workers.

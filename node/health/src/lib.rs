@@ -12,6 +12,7 @@
 
 mod access;
 mod clocks;
+pub mod cluster_ids;
 pub mod copies;
 pub mod cpu_fallback;
 mod facts;

@@ -3,8 +3,8 @@
 use crate::facts::Roles;
 use crate::quorum::Electorate;
 use crate::{
-    Facts, access, cpu_fallback, fleet, layout, models, pools, queue, region_names, regions, text,
-    visits, warning, workers,
+    Facts, access, cluster_ids, cpu_fallback, fleet, layout, models, pools, queue, region_names,
+    regions, text, visits, warning, workers,
 };
 use atelier_proto::client::v1::{Finding, Member};
 
@@ -23,6 +23,7 @@ pub fn judge(facts: &Facts) -> Vec<(Option<u64>, Finding)> {
     cluster.push(visits::versions(&facts.visits));
     cluster.push(models::compare(&staying, facts.models.as_ref()));
     cluster.extend(visits::state(&facts.visits));
+    cluster.extend(cluster_ids::check(&facts.cluster_ids));
     cluster.extend(layout::survival(members));
     if let Some(regions) = &facts.regions {
         let at = regions::Circumstances {

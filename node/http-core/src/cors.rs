@@ -1,7 +1,9 @@
-//! Cross-origin resource sharing (CORS) for the origins in `listen.cors_origins`.
+//! Cross-origin resource sharing (CORS) for the origins in `listen.cors_origins`, and those of the
+//! other nodes.
 //!
 //! Source: Fetch Standard, section "CORS protocol".
 
+use crate::node_origins::NodeOrigins;
 use crate::{csrf, headers};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
@@ -45,7 +47,7 @@ impl fmt::Display for AllowedOrigins {
 }
 
 /// Returns an entry as browsers send it: in lower case, without a slash or the default port.
-fn normalize(entry: &str) -> Option<String> {
+pub(crate) fn normalize(entry: &str) -> Option<String> {
     if entry == "*" {
         return Some(entry.to_owned());
     }
@@ -62,9 +64,19 @@ fn normalize(entry: &str) -> Option<String> {
     (is_scheme && (host == "*" || headers::is_host(host))).then(|| format!("{scheme}://{host}"))
 }
 
-/// Answers preflight requests, and lets allowed origins read responses.
+/// As [`apply_with_nodes`], without other nodes. Only programs written against release 0.3 call it.
+#[doc(hidden)]
 pub async fn apply(
     State(origins): State<AllowedOrigins>,
+    request: Request,
+    next: Next,
+) -> Response {
+    apply_with_nodes(State((origins, NodeOrigins::default())), request, next).await
+}
+
+/// Answers preflight requests, and lets allowed origins read responses.
+pub async fn apply_with_nodes(
+    State((origins, nodes)): State<(AllowedOrigins, NodeOrigins)>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -72,7 +84,7 @@ pub async fn apply(
     let is_preflight = request.method() == Method::OPTIONS
         && origin.is_some()
         && request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
-    let allowed = origin.filter(|origin| origins.allows(origin)).cloned();
+    let allowed = origin.filter(|origin| origins.allows(origin) || nodes.contains(origin)).cloned();
     let mut response = match (&allowed, is_preflight) {
         (None, true) => csrf::rejection().at(request.uri().path()),
         (None, false) => next.run(request).await,
@@ -84,7 +96,7 @@ pub async fn apply(
     };
     let headers = response.headers_mut();
     headers.extend(allowed.map(|origin| (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
-    if !origins.0.is_empty() {
+    if !origins.0.is_empty() || !nodes.is_empty() {
         headers.append(header::VARY, HeaderValue::from_static("origin"));
     }
     response

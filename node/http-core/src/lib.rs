@@ -26,6 +26,7 @@ pub mod job_fields;
 pub mod large_request;
 pub mod links;
 pub mod messages;
+pub mod node_origins;
 pub mod probes;
 pub mod query;
 pub mod request;

@@ -3,6 +3,7 @@
 use crate::cors::AllowedOrigins;
 use crate::error::Problem;
 use crate::forwarded::TrustedProxies;
+use crate::node_origins::NodeOrigins;
 use crate::probes::{self, Probes};
 use crate::request;
 use crate::request_budget::{Intake, Senders};
@@ -46,6 +47,8 @@ pub struct HttpState {
     /// Until when addresses that were given out may be followed, by the peer's clock.
     linked_until: Arc<Mutex<Duration>>,
     pub origins: AllowedOrigins,
+    /// The other nodes, whose pages may use this one.
+    pub nodes: NodeOrigins,
     /// True while the leader's control loop makes no progress, which fails `/livez`.
     pub is_stalled: Arc<AtomicBool>,
 }
@@ -82,6 +85,7 @@ impl HttpState {
             slow,
             linked_until,
             origins,
+            nodes: NodeOrigins::default(),
             is_stalled: Arc::default(),
         }
     }

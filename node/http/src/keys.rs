@@ -14,6 +14,7 @@ use crate::schema::{Schema, choice, string};
 use atelier_api::WORKER_ROLE;
 use atelier_api::messages::Messages;
 use atelier_http_core::body::Body;
+use atelier_http_core::node_origins::{NODES_HEADER, is_proxied};
 use atelier_http_core::request_bodies;
 use atelier_proto::client::v1 as wire;
 use axum::extract::{Path, Request, State};
@@ -67,7 +68,11 @@ pub(super) fn role() -> Schema {
 
 async fn who_am_i(State(http): State<HttpState>, call: HttpRequest) -> Response {
     let caller = http.gateway.access.read_identity(&call.context());
-    uncached(ok(&Caller::new(&caller)))
+    let mut response = uncached(ok(&Caller::new(&caller)));
+    if call.identity.role().is_some() && !is_proxied(&call.headers) {
+        crate::headers::put(response.headers_mut(), NODES_HEADER, http.nodes.header());
+    }
+    response
 }
 
 async fn list(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {

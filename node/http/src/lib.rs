@@ -33,6 +33,7 @@ mod webhook_sender;
 pub use access::authorize_grpc;
 pub use atelier_http_compat::Inference;
 pub use atelier_http_core::cors::AllowedOrigins;
+pub use atelier_http_core::node_origins::NodeOrigins;
 pub use atelier_http_core::probes::{Probes, probe_router};
 pub use atelier_http_core::request_budget::{Intake, Senders, arriving};
 pub use atelier_http_core::{HttpState, TrustedProxies};
@@ -77,7 +78,8 @@ const LOOKS: [&str; 5] = [
 ];
 /// Makes the router of all paths.
 pub fn router(http: HttpState) -> Router {
-    let (origins, proxies) = (http.origins.clone(), http.bodies.proxies.clone());
+    let origins = (http.origins.clone(), http.nodes.clone());
+    let proxies = http.bodies.proxies.clone();
     let entrance = probes::entrance::router(http.clone());
     let authorize = from_fn_with_state(http.clone(), access::authorize_http);
     let probes = http.probe_router().merge(entrance).layer(authorize.clone());
@@ -97,7 +99,7 @@ pub fn router(http: HttpState) -> Router {
         .layer(from_fn(options::apply))
         .layer(from_fn_with_state(proxies, forwarded::apply))
         .layer(from_fn(short_head))
-        .layer(from_fn_with_state(origins, cors::apply))
+        .layer(from_fn_with_state(origins, cors::apply_with_nodes))
 }
 
 fn native_routes() -> Vec<routes::Route> {

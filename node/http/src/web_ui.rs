@@ -3,9 +3,10 @@
 //! It is made by Vite from `node/ui`. A build without Node has a plain one instead, which still draws.
 
 use super::HttpState;
+use atelier_http_core::node_origins::is_proxied;
 use axum::Router;
 use axum::extract::State;
-use axum::http::{HeaderName, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 
@@ -44,8 +45,13 @@ pub(super) fn router() -> Router<HttpState> {
 
 /// The page, whatever this peer can do now. Health scripts ask for this path too and read the status
 /// alone, so it says whether this peer serves.
-async fn page(State(http): State<HttpState>) -> Response {
+async fn page(State(http): State<HttpState>, request: HeaderMap) -> Response {
     let mut response = serve(INDEX);
+    // The page may move to another node. Listing the nodes here would show them to any visitor.
+    if !is_proxied(&request) {
+        let policy = POLICY.replace("connect-src 'self'", "connect-src *");
+        crate::headers::put(response.headers_mut(), "content-security-policy", policy);
+    }
     if !http.unready_reasons().is_empty() {
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }

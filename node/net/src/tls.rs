@@ -17,6 +17,7 @@ mod plain;
 mod token;
 
 pub use credentials::TlsError;
+pub(crate) use credentials::read_authorities;
 pub use dial::TlsDial;
 pub use files::TlsFiles;
 

@@ -11,7 +11,7 @@ pub use proxy::{Proxy, ProxyError};
 use crate::dns::Resolver;
 use crate::system::unbounded_endpoint;
 use crate::tcp::{self, first_success, within};
-use crate::tls::{Tls, pinned};
+use crate::tls::{Tls, TlsError, TlsFiles, pinned, read_authorities};
 use atelier_ports::{Dial, DialError, Line, Purpose};
 use atelier_proto::line;
 use futures_util::FutureExt;
@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
+use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, RootCertStore};
 use tokio_util::either::Either;
 
 /// The longest time for each of TCP, the proxy's reply and TLS.
@@ -60,6 +60,8 @@ pub struct WorkerDial(Arc<Route>);
 
 struct Route {
     trust: Trust,
+    /// What [`Trust::Pinned`] also accepts, at the dialled host only.
+    balancer_cas: Arc<RootCertStore>,
     proxy: Option<Proxy>,
 }
 
@@ -69,7 +71,23 @@ impl WorkerDial {
     /// Creates a dialer. If the proxy fails, it also tries to connect directly, because a machine
     /// may have a proxy only for downloads.
     pub fn new(trust: Trust, proxy: Option<Proxy>) -> WorkerDial {
-        WorkerDial(Arc::new(Route { trust, proxy }))
+        WorkerDial(Arc::new(Route { trust, balancer_cas: Arc::new(RootCertStore::empty()), proxy }))
+    }
+
+    /// As [`WorkerDial::new`]. If `files` names only CAs, a load balancer may have a certificate from them.
+    ///
+    /// # Errors
+    /// That file cannot be read, or holds no certificate.
+    pub fn with_balancer_ca(
+        trust: Trust,
+        proxy: Option<Proxy>,
+        files: &TlsFiles,
+    ) -> Result<WorkerDial, TlsError> {
+        let mut roots = RootCertStore::empty();
+        if !files.are_named() && !files.ca.as_os_str().is_empty() {
+            roots.add_parsable_certificates(read_authorities(&files.ca)?);
+        }
+        Ok(WorkerDial(Arc::new(Route { trust, balancer_cas: Arc::new(roots), proxy })))
     }
 }
 
@@ -110,7 +128,9 @@ impl Route {
         let host = tcp::host_of(place);
         let (config, name) = match &self.trust {
             Trust::Plain => return Ok(Either::Left(socket)),
-            Trust::Pinned { ca_sha256, names } => (pinned::config(ca_sha256, names), host),
+            Trust::Pinned { ca_sha256, names } => {
+                (pinned::config(ca_sha256, names, &self.balancer_cas), host)
+            }
             Trust::Node(tls) => tls.client(host),
         };
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
@@ -165,7 +185,8 @@ impl Route {
             ) => {
                 "its certificate is not from the CA in the worker token: this is another cluster, \
                  a proxy that intercepts TLS, or the CA has changed; check the address, or create \
-                 a new worker token"
+                 a new worker token. A load balancer that ends TLS must send ca.pem after its own \
+                 certificate; if that is from another CA, set the worker's tls.ca to that CA's file"
             }
             (_, Trust::Node(tls)) => tls.general_remedy(),
             _ => "check the node's tls.certificate with `atelier doctor`",

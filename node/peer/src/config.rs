@@ -72,6 +72,10 @@ pub struct Config {
     pub ephemeral: bool,
     /// Ask for a vote as soon as this peer has caught up.
     pub promote: bool,
+    /// After joining, take the place of the member that had this node's address.
+    pub rejoin: bool,
+    /// With `rejoin`, a member at another address whose place it takes; 0 for none.
+    pub replaces: u64,
     /// Vote and never draw, and lead no longer than needed.
     pub witness: bool,
     /// The node's label `region`, unless it has one; empty for none.
@@ -98,6 +102,8 @@ pub struct Config {
     pub auth: AuthSettings,
     /// The initial members; empty means this peer alone.
     pub peers: Vec<Member>,
+    /// The addresses of the initial learners, which are asked before a cluster is founded.
+    pub learners: Vec<String>,
     /// Timers and bounds of Raft.
     pub raft: RaftTimers,
     /// Bounds of jobs and their results.
@@ -347,6 +353,8 @@ impl Default for Config {
             cluster_token_secondary: String::new(),
             ephemeral: false,
             promote: false,
+            rejoin: false,
+            replaces: 0,
             witness: false,
             region: String::new(),
             primary_region: String::new(),
@@ -367,6 +375,7 @@ impl Default for Config {
             tls: TlsFiles::default(),
             auth: AuthSettings::default(),
             peers: Vec::new(),
+            learners: Vec::new(),
             raft: RaftTimers {
                 heartbeat_ms: 75,
                 election_ms_min: 250,

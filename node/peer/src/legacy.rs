@@ -43,11 +43,34 @@ pub mod backup {
 /// The items of [`crate::peer`].
 pub(crate) mod in_peer {
     use crate::config::Config;
-    use crate::peer::{Listeners, Outside, Overrides, Peer, StartError, restore_all};
+    use crate::peer::{
+        Instruments, Listeners, NodeEnd, Outside, Overrides, Peer, Place, RunError, Signals,
+        StartError, WorkerSetup, restore_all, run_node, run_worker,
+    };
     use atelier_backup::{Backup, Restoration, RestoreError, Restored};
     use atelier_ports::Line;
 
     pub use atelier_net::grpc_server::grpc_server;
+
+    /// Calls [`run_worker`] for an ephemeral configuration, and otherwise [`run_node`].
+    ///
+    /// # Errors
+    /// As those, and [`RunError::GivenUp`] for [`NodeEnd::Expelled`].
+    pub async fn run(
+        config: Config,
+        signals: Signals,
+        places: Vec<Place>,
+        instruments: Instruments,
+    ) -> Result<(), RunError> {
+        if config.ephemeral {
+            return run_worker(config, WorkerSetup::default(), signals, places, instruments).await;
+        }
+
+        match run_node(config, signals, places, instruments).await? {
+            NodeEnd::Stopped => Ok(()),
+            NodeEnd::Expelled(why) => Err(RunError::GivenUp(why)),
+        }
+    }
 
     /// Superseded by [`restore_all`].
     #[doc(hidden)]

@@ -11,6 +11,7 @@
 //!
 //! Owns every background task, in one supervised set. It makes no decisions about jobs.
 
+mod address;
 mod archive;
 mod auditor;
 mod backups;
@@ -22,6 +23,7 @@ mod engines;
 mod environment;
 mod expiry;
 mod first_start;
+mod founding;
 mod gateway;
 mod grpc_health;
 mod liveness_probe;
@@ -30,6 +32,7 @@ mod models;
 mod notify;
 mod observer;
 mod overrides;
+mod rejoin;
 mod restore;
 mod run;
 mod self_check;
@@ -50,6 +53,7 @@ mod worker_service;
 
 #[doc(hidden)]
 pub use crate::legacy::in_peer::grpc_server;
+pub use crate::legacy::in_peer::run;
 pub use bootstrap::OriginError;
 pub use engines::Place;
 pub use environment::{Instruments, Outside};
@@ -58,7 +62,7 @@ pub use overrides::Overrides;
 #[doc(hidden)]
 pub use restore::restore;
 pub use restore::{replace_keys, restore_all};
-pub use run::{RunError, run};
+pub use run::{NodeEnd, RunError, run_node};
 pub use serve::Listeners;
 pub use signals::Signals;
 pub use start_error::StartError;
@@ -154,6 +158,8 @@ impl Peer {
         shared.tasks.spawn_loop(Stage::Loops, "webhooks", webhooks);
         shared.tasks.spawn_loop(Stage::Loops, "auditor", auditor::run(shared.log.view_handle()));
         shared.start_formation();
+        shared.start_rejoin(readiness.gateway.clone());
+        shared.start_address_change();
 
         Ok(Peer {
             tasks: shared.tasks,

@@ -103,6 +103,16 @@ impl Members {
         self.requests.measured(context, rpc::REPLACE_MEMBER, operation).await
     }
 
+    /// Replaces a member with this node, as `ReplaceMember` does.
+    pub async fn take_place_of(&self, member: NodeId) -> Result<(), Status> {
+        let comes = self.replica.raft_status().node.0;
+        let (who, why) = (format!("node {comes}"), "node configuration".to_owned());
+        let author = Some(wire::Author { who, why, at_ms: 0 });
+        let request =
+            wire::ReplaceMemberRequest { node: member.0, comes, author, ..Default::default() };
+        self.replace_member(&RequestContext::new(Default::default()), request).await.map(drop)
+    }
+
     /// Gives a replacement the labels of the member that it replaces, where it has none of its own.
     async fn inherit_labels(
         &self,

@@ -36,6 +36,7 @@ impl Members {
                 paused: view.state.paused(),
                 stopped: raft.stopped.is_some(),
                 cluster: self.replica.cluster(),
+                cluster_id: view.state.cluster().id,
                 node: raft.node.0,
                 leader: raft.leader.map_or(0, |leader| leader.0),
                 term: raft.term,

@@ -41,7 +41,8 @@ pub(super) async fn enroll(
     };
     let (goal, hedge, backoff_max, timeout) = (Goal::Enroll, HEDGE, BACKOFF_MAX, TIMEOUT);
     let search = Search { goal, clock, entropy, hedge, backoff_max, timeout };
-    let candidates = distinct(&options.addresses).iter().map(|it| dialer.connect(it)).collect();
+    let addresses = [&options.addresses[..], &options.remembered].concat();
+    let candidates = distinct(&addresses).iter().map(|it| dialer.connect(it)).collect();
     let enroll_at = |connection| enroll_at(connection, request.clone());
     let (connection, reply) = search.run(candidates, enroll_at).await?;
     dialer.identify(reply.node, request.nonce);

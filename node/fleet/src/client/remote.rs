@@ -45,6 +45,8 @@ pub(super) struct Remote {
     /// `None` while no node acknowledges heartbeats.
     pub(super) attached: watch::Sender<Option<Arc<Connection>>>,
     pub(super) end: watch::Sender<Option<WorkerEnd>>,
+    /// As the cluster last named them.
+    pub(super) nodes: Mutex<Vec<pb::PermanentNode>>,
     /// `None` until the supervisor runs.
     pub(super) signs: watch::Sender<Option<watch::Receiver<Signs>>>,
     pub(super) followed: Mutex<BTreeSet<JobId>>,
@@ -99,6 +101,7 @@ impl Remote {
             attached: watch::Sender::new(None),
             end: watch::Sender::new(None),
             signs: watch::Sender::new(None),
+            nodes: Mutex::new(reply.nodes.clone()),
             followed: Mutex::default(),
             finished: Mutex::default(),
             restarts: AtomicU64::new(0),

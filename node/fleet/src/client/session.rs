@@ -170,6 +170,7 @@ impl Session {
 
     fn receive(&mut self, message: pb::ToWorker) -> Result<(), WorkerEnd> {
         if !message.nodes.is_empty() {
+            self.remote.nodes.lock().clone_from(&message.nodes);
             self.addresses.nodes = message.nodes;
         }
         message.part.map_or(Ok(()), |part| self.remote.receive(part))

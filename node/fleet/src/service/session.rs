@@ -246,14 +246,17 @@ impl Conversation {
         let is_due = self.sent.as_ref().is_none_or(|sent| {
             sent.part.applied < applied && (is_overtaken || now >= sent.at + refresh)
         });
-        let is_answered =
-            |sent: &Sent| sent.checked == applied && sent.part.outcomes.keys().eq(&asked);
-        if !is_due && self.sent.as_ref().is_some_and(is_answered) {
-            return Ok(pb::ToWorker::default());
-        }
+
+        // The membership changes without a change of the state.
         let (mut update, nodes) = (pb::ToWorker::default(), self.service.permanent_nodes(&state));
         if nodes != self.nodes {
             (update.nodes, self.nodes) = (nodes.clone(), nodes);
+        }
+
+        let is_answered =
+            |sent: &Sent| sent.checked == applied && sent.part.outcomes.keys().eq(&asked);
+        if !is_due && self.sent.as_ref().is_some_and(is_answered) {
+            return Ok(update);
         }
         let mut part = state.part(identity.node, asked);
         if let Some(sent) = self.sent.as_mut().filter(|_| !is_due) {

@@ -5,6 +5,7 @@
 
 use super::access::{leased_job, shutting_down};
 use super::{Service, allowance};
+use std::convert::Infallible;
 use std::time::Duration;
 use tonic::Status;
 
@@ -29,6 +30,7 @@ impl Service {
                 biased;
                 () = passes => {}
                 () = self.wake_leaseholders() => return,
+                never = self.wake_all_for_new_addresses() => match never {},
             }
         }
     }
@@ -45,6 +47,18 @@ impl Service {
             before = state;
             let sessions = self.sessions.lock();
             changed.iter().filter_map(|it| sessions.get(it)).for_each(|it| it.wake.notify_one());
+        }
+    }
+
+    async fn wake_all_for_new_addresses(&self) -> Infallible {
+        let mut status = self.status.clone();
+        loop {
+            let known = status.borrow().addresses.clone();
+            if status.wait_for(|status| status.addresses != known).await.is_err() {
+                // The sessions end with the view, or at the next pass.
+                return std::future::pending().await;
+            }
+            self.sessions.lock().values().for_each(|session| session.wake.notify_one());
         }
     }
 

@@ -45,7 +45,7 @@ message_catalog! {
     pub fix_stop_and_recover() =
         "if a majority is permanently lost: stop the nodes that do not participate, then {RECOVER}";
     pub fix_quorum_first() =
-        "see `quorum` above: `--join` and `atelier member replace` need a leader";
+        "see `quorum` above: a node can rejoin or be replaced only while there is a leader";
     pub leader_is(node) = "node {node} is the leader";
     pub leader_missing() = "no leader with a quorum";
     pub fix_see_quorum() = "see `quorum` above; an election normally takes about a second";
@@ -131,6 +131,11 @@ message_catalog! {
     pub fix_finish_upgrade() =
         "finish the upgrade: restart the remaining nodes with the newest version";
     pub states_differ() = "nodes have different states at the same log index";
+    pub cluster_ids_differ(nodes) = "these nodes are in different clusters, by their ids: {nodes}";
+    pub fix_cluster_ids() =
+        "one was probably founded on an empty disk: stop its nodes, and keep all data directories. \
+         If the other has no quorum, run `atelier cluster recover` there; then add the stopped \
+         nodes with `atelier deploy bundle URL | ssh root@HOST atelier deploy install --fresh`";
     pub fix_states_differ() =
         "keep all data directories; `atelier cluster verify` shows which node differs";
     pub skew_from_majority(skew_ms) = "{skew_ms} ms relative to most nodes";

@@ -72,7 +72,8 @@ message_catalog! {
         "check that DNS has the node's current IP address; correct listen.advertise, or start the \
          right node at that address";
     pub fix_rejoin() =
-        "start it with an empty data directory and --join, then run `atelier member replace`";
+        "run `atelier deploy bundle URL | ssh root@HOST atelier deploy install --fresh`; without \
+         bundles, start it with an empty data directory and --join, then run `atelier member replace`";
     pub fix_replace_member(node, newcomer) =
         "run `atelier member replace {node} --by {newcomer}`";
     pub fix_remove_member(node) = "run `atelier member remove {node}`";

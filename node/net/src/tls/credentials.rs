@@ -207,6 +207,11 @@ impl Shown {
     }
 }
 
+/// Reads the certificates of `tls.ca`.
+pub(crate) fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    Ok(Source::read("tls.ca", path)?.certificates()?.0)
+}
+
 impl Source {
     fn read(setting: &'static str, path: &Path) -> Result<Source, TlsError> {
         let mut source = Source { setting, path: path.to_owned(), text: Vec::new() };

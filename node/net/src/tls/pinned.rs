@@ -38,6 +38,7 @@ pub(super) struct Offer {
 struct Verifier {
     ca_sha256: Vec<[u8; 32]>,
     names: Vec<ServerName<'static>>,
+    balancer_cas: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -57,11 +58,16 @@ impl Offer {
 }
 
 /// Returns the TLS configuration of a worker with a token.
-pub(crate) fn config(ca_sha256: &[[u8; 32]], names: &[String]) -> Arc<ClientConfig> {
+pub(crate) fn config(
+    ca_sha256: &[[u8; 32]],
+    names: &[String],
+    balancer_cas: &Arc<RootCertStore>,
+) -> Arc<ClientConfig> {
     let provider = Arc::new(default_provider());
     let verifier = Verifier {
         ca_sha256: ca_sha256.to_vec(),
         names: names.iter().filter_map(|name| ServerName::try_from(name.clone()).ok()).collect(),
+        balancer_cas: balancer_cas.clone(),
         algorithms: provider.signature_verification_algorithms,
     };
     let mut config = ClientConfig::builder_with_provider(provider)
@@ -123,12 +129,17 @@ impl ServerCertVerifier for Verifier {
         let mut roots = RootCertStore::empty();
         let pinned = others.iter().filter(|it| self.ca_sha256.contains(&sha256(it)));
         roots.add_parsable_certificates(pinned.cloned());
-        if roots.is_empty() {
-            return Err(CertificateError::UnknownIssuer.into());
-        }
+        let (roots, names) = match roots.is_empty() {
+            false => (&roots, &self.names[..]),
+            true if self.balancer_cas.is_empty() => {
+                return Err(CertificateError::UnknownIssuer.into());
+            }
+            true => (&*self.balancer_cas, &[][..]),
+        };
+
         let leaf = ParsedCertificate::try_from(certificate)?;
-        verify_server_cert_signed_by_trust_anchor(&leaf, &roots, others, now, self.algorithms.all)?;
-        if self.names.iter().all(|name| verify_server_name(&leaf, name).is_err()) {
+        verify_server_cert_signed_by_trust_anchor(&leaf, roots, others, now, self.algorithms.all)?;
+        if names.iter().all(|name| verify_server_name(&leaf, name).is_err()) {
             verify_server_name(&leaf, host)?;
         }
         Ok(ServerCertVerified::assertion())

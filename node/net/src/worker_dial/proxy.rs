@@ -87,7 +87,10 @@ impl Proxy {
         socket.write_all(request.as_bytes()).await?;
         let refusal = match within(STEP_MAX, read_status(&mut socket)).await? {
             200..300 => return Ok(socket),
-            407 => "407; put a valid USER:PASSWORD@ into HTTPS_PROXY".to_owned(),
+            // tinyproxy answers a wrong password with 401.
+            status @ (401 | 407) => {
+                format!("{status}; put a valid USER:PASSWORD@ into HTTPS_PROXY")
+            }
             403 => format!("403; allow CONNECT to {place} there, or add the host to NO_PROXY"),
             status => format!("{status}; check that it can reach {place}"),
         };

@@ -21,7 +21,12 @@ impl Config {
         let mut faults = sources::apply_all(&mut config, sources);
         config.ephemeral = true;
         config.check_relations(&mut faults);
-        faults.retain(|fault| fault.key != "join_through" || !fault.origin.is_empty());
+        let mut optional = vec!["join_through"];
+        // Alone, `tls.ca` names the CA of a load balancer.
+        if !config.tls.are_named() && config.tls.key.as_os_str().is_empty() {
+            optional.extend(["tls.certificate", "tls.key"]);
+        }
+        faults.retain(|fault| !optional.contains(&fault.key.as_str()) || !fault.origin.is_empty());
         if faults.is_empty() { Ok(config) } else { Err(Faults(faults)) }
     }
 
@@ -53,7 +58,7 @@ impl Config {
 
     pub(super) fn check_ephemeral(&self, fault: &mut impl FnMut(&str, &str, String)) {
         if !self.ephemeral {
-            if self.join_through.contains(',') {
+            if self.join_through.contains(',') && !self.rejoin {
                 fault("join_through", "one URL, because ephemeral is false", self.join_url());
             }
             return;

@@ -10,6 +10,16 @@ impl Config {
         if ids.len() < self.peers.len() || addresses.len() < self.peers.len() {
             fault("peers", "unique ids and addresses", fields::peers_text(&self.peers));
         }
+        if self.rejoin && self.join_through.is_empty() {
+            fault(
+                "join_through",
+                "the other nodes' URLs, because rejoin is true",
+                "nothing".to_owned(),
+            );
+        }
+        if self.replaces != 0 && !self.rejoin {
+            fault("rejoin", "true, because replaces is set", "false".to_owned());
+        }
         if self.peers.is_empty() {
             return;
         }

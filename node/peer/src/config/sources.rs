@@ -136,6 +136,8 @@ impl Fault {
 pub(super) fn apply_all(config: &mut Config, sources: &Sources) -> Vec<Fault> {
     let mut faults = Vec::new();
     if let Some((name, text)) = &sources.file {
+        let bundled = bundled_config(text);
+        let text = bundled.as_ref().unwrap_or(text);
         match text.parse::<toml::Table>() {
             Ok(table) => apply_table(config, "", &table, name, &mut faults),
             Err(error) => faults.push(Fault::syntax(name, text, &error)),
@@ -201,6 +203,12 @@ fn apply_text(
     } else if !(field.set)(config, text) {
         faults.push(Fault::value(field, &format!("`{text}`"), origin));
     }
+}
+
+/// Returns the configuration in a bundle of `atelier cluster init`; `None` for any other file.
+fn bundled_config(text: &str) -> Option<String> {
+    let bundle = text.parse::<toml::Table>().ok().filter(|it| it.contains_key("certificate"))?;
+    Some(bundle.get("config")?.as_str()?.to_owned())
 }
 
 fn apply_table(

@@ -7,6 +7,7 @@ use super::{Outside, StartError};
 use crate::config::Config;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::lineage::{base_of, generation_of};
+use atelier_ports::store::REJOIN;
 use atelier_ports::tasks;
 use atelier_ports::{Purpose, Store};
 use atelier_proto::peer::v1 as wire;
@@ -25,7 +26,7 @@ const JOIN_PAUSE: Duration = Duration::from_secs(1);
 /// For the cluster to answer once: it goes through the log, and a repeat is given the same id.
 const JOIN_MAX: Duration = Duration::from_secs(10);
 /// How often a cluster that does not answer is asked; then the process ends, and its keeper may start it again.
-const JOIN_ATTEMPTS: u32 = 30;
+const JOIN_ATTEMPTS: usize = 30;
 /// For another peer to say who it is.
 const GREET_MAX: Duration = Duration::from_millis(800);
 /// Looks for the others before a recovered lineage begins without them.
@@ -40,7 +41,7 @@ pub enum OriginError {
     #[error(
         "cluster `{own}` was recovered as `{other}` without this node (reported by node \
          {node}); keep the data directory for inspection, and rejoin with an empty one: \
-         `atelierd start --join URL --token TOKEN`"
+         {REJOIN}"
     )]
     GivenUp {
         /// The lineage of this peer.
@@ -53,9 +54,8 @@ pub enum OriginError {
     /// It was told so before.
     #[error(
         "cluster `{own}` was recovered as `{other}` without this node (recorded in its data \
-         directory); keep the directory for inspection, and rejoin with an empty one: `atelierd \
-         start --join URL --token TOKEN`. Run `atelierd recover` here only if `{other}` is \
-         permanently lost too"
+         directory); keep the directory for inspection, and rejoin with an empty one: {REJOIN}. \
+         Run `atelier cluster recover` here only if `{other}` is permanently lost too"
     )]
     GivenUpBefore {
         /// The lineage of this peer.
@@ -67,8 +67,7 @@ pub enum OriginError {
     #[error(
         "the cluster was recovered twice: this data directory belongs to `{own}`, but node \
          {node} is running `{other}`; either stop all nodes of `{other}`, or keep this \
-         directory for inspection and rejoin with an empty one: `atelierd start --join URL \
-         --token TOKEN`"
+         directory for inspection and rejoin with an empty one: {REJOIN}"
     )]
     RecoveredTwice {
         /// The lineage of this directory.
@@ -82,8 +81,8 @@ pub enum OriginError {
     #[error(
         "this data directory was recovered or restored as `{own}` to replace `{other}`, which \
          is not lost: node {node} is still running it. To keep `{other}`, set this directory \
-         aside and rejoin with an empty one: `atelierd start --join URL --token TOKEN`. To keep \
-         `{own}`, permanently stop all nodes of `{other}` first"
+         aside and rejoin with an empty one: {REJOIN}. To keep `{own}`, permanently stop all \
+         nodes of `{other}` first"
     )]
     NotLost {
         /// The lineage of this directory.
@@ -97,7 +96,7 @@ pub enum OriginError {
     #[error(
         "node {own} was removed from cluster `{cluster}` (reported by node {node}), and node \
          ids are never reused; keep the data directory for inspection, and rejoin with an empty \
-         one: `atelierd start --join URL --token TOKEN`. If nobody removed it, node {node} has \
+         one: {REJOIN}. If nobody removed it, node {node} has \
          founded a new cluster on an empty disk, and this directory may be the only copy of the \
          old one: stop node {node}, and run `atelier cluster recover` here"
     )]
@@ -153,6 +152,13 @@ pub enum OriginError {
 pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config, StartError> {
     check_permanent(config)?;
     let mut config = config.clone();
+    if config.rejoin {
+        // The node may have been restarted on an empty disk with the configuration of its first day.
+        let store = outside.store.clone();
+        let released = tasks::blocking(move || identity::release_if_unused(store.as_ref())).await?;
+        released.map_err(OpenError::from)?;
+    }
+
     let store = outside.store.clone();
     let read = move || (identity::stored(store.as_ref()), identity::successor(store.as_ref()));
     let (stored, successor) = tasks::blocking(read).await?;
@@ -163,7 +169,8 @@ pub(super) async fn settle(config: &Config, outside: &Outside) -> Result<Config,
                 return Err(OriginError::GivenUpBefore { own: found.cluster, other }.into());
             }
             let joined = !config.join_through.is_empty();
-            let is_own = joined || base_of(&found.cluster) == base_of(&config.cluster);
+            let is_own =
+                (joined && !config.rejoin) || base_of(&found.cluster) == base_of(&config.cluster);
             if is_own {
                 config.cluster = found.cluster;
             }
@@ -257,7 +264,8 @@ pub(super) fn check_founders(config: &Config) -> Result<(), OriginError> {
 /// Where the others of a configuration are dialled.
 pub(super) fn others_of(config: &Config) -> Vec<String> {
     let others = config.peers.iter().filter(|peer| peer.id != config.node);
-    others.map(|peer| peer.address.clone()).collect()
+    let through = config.join_through.split(',').filter(|_| config.rejoin);
+    others.map(|peer| peer.address.as_str()).chain(through).map(str::to_owned).collect()
 }
 
 /// Refuses to begin a lineage beside the living majority that it was to replace: that would end, and what it accepted since
@@ -394,10 +402,10 @@ async fn join(
     let (token, address) = (config.cluster_token.clone(), config.advertised());
     let request =
         wire::JoinRequest { token, address, features: outside.features, ..Default::default() };
-    for _ in 0..JOIN_ATTEMPTS {
+    for address in config.join_through.split(',').cycle().take(JOIN_ATTEMPTS) {
         let mut request = Request::new(request.clone());
         request.set_timeout(JOIN_MAX);
-        let asked = match lines.peer(&config.join_through, Purpose::Control) {
+        let asked = match lines.peer(address, Purpose::Control) {
             Ok(mut peer) => peer.join(request).await,
             Err(error) => Err(Status::invalid_argument(error.to_string())),
         };
@@ -405,7 +413,7 @@ async fn join(
             Ok(reply) => return Ok(reply.into_inner()),
             Err(status) if may_pass(status.code()) => {
                 reason = why(&status);
-                tracing::info!(through, reason, "join failed; retrying");
+                tracing::info!(through = address, reason, "join failed; retrying");
             }
             Err(status) => {
                 let reason = status.message().to_owned();

@@ -1,6 +1,7 @@
-//! Starts a node's Raft member, forms the cluster, and gives up leadership.
+//! Starts a node's Raft member, and gives up leadership.
 
-use super::{Outside, Shared, Stage, StartError, bootstrap};
+use super::founding::forms_the_cluster;
+use super::{Outside, StartError, bootstrap};
 use crate::config::Config;
 use atelier_metrics::metered::MeteredStore;
 use atelier_metrics::metrics::Metrics;
@@ -56,33 +57,6 @@ pub(super) fn raft_options(config: &Config) -> RaftOptions {
         entries_kept: config.raft.entries_kept,
         ..RaftOptions::new(node, cluster, config.advertised())
     }
-}
-
-impl Shared {
-    /// Forms the cluster in the background, since the other members may start much later.
-    pub(super) fn start_formation(&self) {
-        if !forms_the_cluster(&self.config) {
-            return;
-        }
-
-        let members = self.config.initial_members().into_iter();
-        let members = members.map(|member| (NodeId(member.id), member.address)).collect();
-        let raft = self.raft.clone();
-        self.tasks.spawn_loop(Stage::Loops, "formation", async move {
-            if let Err(error) = raft.initialize(members).await {
-                tracing::error!(%error, "the cluster was not formed");
-            }
-            std::future::pending().await
-        });
-    }
-}
-
-/// One of the initial members forms the cluster, the one with the least id; doing it again is no
-/// harm.
-fn forms_the_cluster(config: &Config) -> bool {
-    let members = config.initial_members();
-    let joins = config.join || !config.join_through.is_empty();
-    !joins && members.iter().map(|member| member.id).min() == Some(config.node)
 }
 
 /// Transfers leadership to the most suitable voter, if there is one, and logs the outcome.

@@ -69,6 +69,7 @@ impl Shared {
             hosts: config.listen.hosts.clone(),
         })
         .with_configured_primary(&config.primary_region)
+        .with_configured_learners(&config.learners)
     }
 }
 

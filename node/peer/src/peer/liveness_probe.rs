@@ -102,7 +102,7 @@ pub async fn majority_beside(config: &Config, backup: &Backup) -> Result<Vec<Nod
 /// if they disagree.
 pub async fn running_cluster(config: &Config) -> Option<Running> {
     let peers = config.peers.iter().map(|peer| peer.address.clone());
-    let through = Some(config.join_through.clone()).filter(|address| !address.is_empty());
+    let through = config.join_through.split(',').filter(|it| !it.is_empty()).map(str::to_owned);
     let addresses = (1..).map(NodeId).zip(peers.chain(through).chain([config.advertised()]));
     let living = living(config, &config.cluster, &addresses.collect()).await.ok()?;
     let mut clusters =

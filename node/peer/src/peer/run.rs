@@ -4,15 +4,15 @@
 //! |---|---|---|
 //! | starting | a signal | exit at once |
 //! | serving | a signal | stopping |
-//! | serving | the node was removed, or the cluster recovered without it | [`RunError::GivenUp`] |
+//! | serving | the node was removed, or the cluster recovered without it | [`NodeEnd::Expelled`] |
 //! | serving | a background task fails | [`RunError::GivenUp`], at once |
 //! | stopping | the graceful shutdown ends | exit |
 //! | stopping | a second signal | [`RunError::Impatient`] |
 
 use super::notify::{READY, STOPPING, notify};
 use super::{
-    Instruments, Listeners, Outside, Peer, Place, Signals, Stage, StartError, TaskSet, WorkerSetup,
-    engines, run_worker,
+    Instruments, Listeners, OriginError, Outside, Peer, Place, Signals, Stage, StartError, TaskSet,
+    engines,
 };
 use crate::config::{Config, LogFormat};
 use atelier_ports::tasks::TaskFailure;
@@ -35,25 +35,44 @@ pub enum RunError {
     Impatient,
 }
 
-/// Runs a peer until a signal asks it to leave.
+/// How a node's process has ended without a failure.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum NodeEnd {
+    /// A signal asked it to leave.
+    Stopped,
+    /// It was removed, or the cluster was recovered without it. The text has the remedy.
+    Expelled(String),
+}
+
+impl RunError {
+    /// Whether the node did not start because its cluster continues without it.
+    #[must_use]
+    pub fn is_expulsion(&self) -> bool {
+        use OriginError::{GivenUp, GivenUpBefore, Removed};
+        matches!(
+            self,
+            RunError::Start(StartError::Origin(
+                GivenUp { .. } | GivenUpBefore { .. } | Removed { .. }
+            ))
+        )
+    }
+}
+
+/// Runs a permanent node until a signal asks it to leave, or its cluster continues without it.
 ///
-/// Each of `places` gets an engine, and as many jobs run at a time; there are none on a witness. An
-/// ephemeral worker's configuration must have passed through [`super::claim_directory`], and is run by [`run_worker`].
+/// Each of `places` gets an engine, and as many jobs run at a time; there are none on a witness.
 ///
 /// # Errors
 /// - [`RunError::Start`]: the text has the remedy.
-/// - [`RunError::GivenUp`]: the text has the cause.
+/// - [`RunError::GivenUp`]: a background task has failed.
 /// - [`RunError::Impatient`]: it was ended in the middle of leaving.
-pub async fn run(
+pub async fn run_node(
     config: Config,
     mut signals: Signals,
     places: Vec<Place>,
     instruments: Instruments,
-) -> Result<(), RunError> {
-    if config.ephemeral {
-        return run_worker(config, WorkerSetup::default(), signals, places, instruments).await;
-    }
-
+) -> Result<NodeEnd, RunError> {
     tracing::info!(
         node = config.node,
         version = env!("CARGO_PKG_VERSION"),
@@ -72,14 +91,14 @@ pub async fn run(
     };
     let peer = tokio::select! {
         peer = start => peer?,
-        () = signals.shutdown_requested() => return Ok(()),
+        () = signals.shutdown_requested() => return Ok(NodeEnd::Stopped),
     };
 
     tokio::select! {
         () = signals.shutdown_requested() => {}
         why = peer.given_up() => {
             tokio::join!(engine_tasks.stop(Stage::Engines), peer.abandon());
-            return Err(RunError::GivenUp(why));
+            return Ok(NodeEnd::Expelled(why));
         }
         // A graceful shutdown could wait for the failed task, and a crash loses nothing.
         failure = peer.failed() => return Err(task_failed(&failure)),
@@ -92,7 +111,7 @@ pub async fn run(
         peer.stop().await;
         engine_tasks.stop(Stage::Engines).await;
     };
-    unless_interrupted(leave, &mut signals).await
+    unless_interrupted(leave, &mut signals).await.map(|()| NodeEnd::Stopped)
 }
 
 fn task_failed(failure: &TaskFailure) -> RunError {
@@ -162,7 +181,9 @@ mod tests {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         (config.listen.http, config.listen.grpc) = (any, any);
         let signals = Signals::install().expect("signals");
-        run(config, signals, Vec::new(), Instruments::default()).await.expect("it leaves well");
+        crate::peer::run(config, signals, Vec::new(), Instruments::default())
+            .await
+            .expect("it leaves well");
     }
 
     #[tokio::test]

@@ -1,11 +1,15 @@
 //! A member's periodic checks: a learner requests promotion, and a removed node stops.
 
 use super::bootstrap::{goes_on, greet, others_of, remember};
+use super::rejoin::predecessor;
 use super::{Shared, Stage};
+use crate::config::Config;
 use atelier_api::Leader as WayToLeader;
+use atelier_http::NodeOrigins;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::members::Change;
 use atelier_ports::{Clock, Log, RaftStatus, Store};
+use atelier_proto::peer::v1::GreetReply;
 use atelier_raft::RaftNode;
 use atelier_state::NodeId;
 use std::sync::Arc;
@@ -27,11 +31,11 @@ struct Standing {
     lines: Arc<Lines>,
     clock: Arc<dyn Clock>,
     store: Arc<dyn Store>,
-    cluster: String,
+    config: Config,
     /// Where the others of its configuration are dialled.
     others: Vec<String>,
-    /// It asks for a vote, unless it had one: an operator who took it must not find it back after a restart.
-    promote: bool,
+    /// Gets what the members say about their HTTP ports.
+    origins: NodeOrigins,
     /// Cancelled once each member was asked, and none has said that this peer must end. Nothing is proposed before.
     admitted: CancellationToken,
     /// Told why this peer must end.
@@ -48,9 +52,9 @@ impl Shared {
             leader: self.way_to_leader(),
             lines: self.lines.clone(),
             clock: outside.clock.clone(),
-            cluster: config.cluster.clone(),
+            config: config.clone(),
             others: others_of(config),
-            promote: config.promote,
+            origins: self.origins.clone(),
             store: outside.store.clone(),
             admitted: self.admitted.clone(),
             given_up,
@@ -64,7 +68,8 @@ impl Shared {
 impl Standing {
     async fn run(self) {
         let mut looks = 0;
-        let (mut asks, mut told) = (self.promote, false);
+        // Unless it had a vote: an operator who took it must not find it back after a restart.
+        let (mut asks, mut told) = (self.config.promote, false);
         if self.may_go_on(&self.unasked().await).await {
             self.admitted.cancel();
         }
@@ -86,6 +91,10 @@ impl Standing {
         let status = self.raft.status().borrow().clone();
         if status.has_voted || !status.learners.contains(&status.node) {
             return status.has_voted;
+        }
+        // It gets the role of the member that it replaces.
+        if predecessor(&self.config, &status).is_some() {
+            return true;
         }
         // Of two voters both are needed, so two are worse than one.
         if status.voters.len() < 2 && !self.another_wants_a_vote(&status).await {
@@ -114,7 +123,7 @@ impl Standing {
         let others = status.learners.iter().filter(|node| **node != status.node);
         let others: Vec<_> =
             others.filter_map(|node| status.addresses.get(node)).cloned().collect();
-        let greeted = greet(&self.lines, &self.cluster, status.node.0, &others).await;
+        let greeted = greet(&self.lines, &self.config.cluster, status.node.0, &others).await;
         greeted.iter().any(|reply| reply.wants_vote && reply.node != status.node.0)
     }
 
@@ -144,14 +153,26 @@ impl Standing {
     /// Asks these, and ends the peer where one of them says that it must.
     async fn may_go_on(&self, others: &[String]) -> bool {
         let NodeId(node) = self.raft.status().borrow().node;
-        let Err(error) = goes_on(&self.lines, &self.cluster, node, others).await else {
-            return true;
+        let error = match goes_on(&self.lines, &self.config.cluster, node, others).await {
+            Ok(replies) => {
+                self.note_origins(replies);
+                return true;
+            }
+            Err(error) => error,
         };
         let why = error.to_string();
         tracing::error!(error = why, "this node must stop");
         remember(self.store.clone(), &error).await;
         self.given_up.send_replace(Some(why));
         false
+    }
+
+    /// A member that is down keeps its origin, because the pages that it has served need it.
+    fn note_origins(&self, replies: Vec<GreetReply>) {
+        let status = self.raft.status().borrow().clone();
+        let ours = replies.into_iter().filter(|reply| reply.cluster == self.config.cluster);
+        let is_other = |node| node != status.node.0 && status.addresses.contains_key(&NodeId(node));
+        self.origins.update(ours.map(|reply| (reply.node, reply.http_origin)), is_other);
     }
 }
 

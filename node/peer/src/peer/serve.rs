@@ -131,6 +131,7 @@ impl Shared {
         let mut front = HttpState::new(gateway.clone(), probes)
             .with_access(listen.cors_origins, listen.trusted_proxies);
         front.is_stalled = self.is_stalled.clone();
+        front.nodes = self.origins.clone();
 
         let workers = self.worker_service(&gateway);
         let (routes, reporter) =
@@ -193,6 +194,7 @@ impl Shared {
             engine: outside.engine.as_ref().map(|engine| engine.ready()),
         })
         .with_shared_config(config.shared_values())
+        .with_http_origin(super::address::http_origin(config).unwrap_or_default())
         .with_engine(outside.engine.clone())
     }
 }

@@ -32,6 +32,8 @@ pub(super) struct Shared {
     pub(super) phases: super::shutdown::Phases,
     /// Set by the watchdog, and read by `/livez`.
     pub(super) is_stalled: Arc<AtomicBool>,
+    /// Set by the self-check, and read by the HTTP API.
+    pub(super) origins: atelier_http::NodeOrigins,
 
     pub(super) raft: RaftNode,
     /// `raft`, for the parts that take it as a port.
@@ -112,6 +114,7 @@ impl Shared {
             tasks,
             phases: Default::default(),
             is_stalled: Arc::default(),
+            origins: Default::default(),
             raft,
             log,
             lines,

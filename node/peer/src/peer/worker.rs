@@ -2,6 +2,7 @@
 
 mod access;
 mod gpu_check;
+mod known_nodes;
 mod probes;
 
 use super::bootstrap::check_model;
@@ -21,6 +22,7 @@ use atelier_net::system::{SystemClock, SystemEntropy};
 use atelier_ports::Clock;
 use atelier_proto::worker_token::WorkerToken;
 use atelier_state::limits::FEATURES;
+use known_nodes::KnownNodes;
 use probes::Probes;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -97,8 +99,9 @@ pub async fn run_worker(
     };
 
     let process = Process { config, engine, metrics, clock, probes, tasks };
+    let known = KnownNodes::load(&process.config.data, &access.addresses);
     let joined = tokio::select! {
-        joined = process.join(&access, setup.gpu, &instruments) => joined,
+        joined = process.join(&access, &known, setup.gpu, &instruments) => joined,
         () = signals.shutdown_requested() => return Ok(()),
     };
     let worker = match joined {
@@ -108,21 +111,23 @@ pub async fn run_worker(
             return Err(error.into());
         }
     };
-    serve(&process, worker, signals).await
+    serve(&process, worker, known, signals).await
 }
 
 /// Waits for a signal or the worker's end, and then stops the worker and its engines.
 async fn serve(
     process: &Process,
     worker: RemoteWorker,
+    mut known: KnownNodes,
     mut signals: Signals,
 ) -> Result<(), RunError> {
     let ended = tokio::select! {
         () = signals.shutdown_requested() => Ok(()),
         failure = process.tasks.failures.first() => Err(WorkerEnd::Failed(failure)),
         end = worker.ended() => Err(end),
-        never = process.observe(&worker) => match never {},
+        never = process.observe(&worker, &mut known) => match never {},
     };
+    known.save(worker.nodes()).await;
     notify(STOPPING);
     process.probes.set(vec!["this worker is shutting down".to_owned()]);
     match ended {
@@ -159,6 +164,7 @@ impl Process {
     async fn join(
         &self,
         access: &Access,
+        known: &KnownNodes,
         gpu: String,
         instruments: &Instruments,
     ) -> Result<RemoteWorker, StartError> {
@@ -177,6 +183,7 @@ impl Process {
         let host = std::fs::read_to_string(HOST_NAME_FILE).unwrap_or_default();
         host.trim().clone_into(&mut options.host);
         options.region.clone_from(&config.region);
+        options.remembered.clone_from(&known.addresses);
         (options.slots, options.gpu, options.features) = (config.engine.slots, gpu, FEATURES);
         if config.pool.protocol.is_some() {
             options.grace = Duration::from_millis(config.shutdown.hold_ms);
@@ -186,10 +193,11 @@ impl Process {
         Ok(started.map_err(|end| refused(end.to_string()))?)
     }
 
-    /// Keeps the probes and metrics current, and announces the first readiness.
-    async fn observe(&self, worker: &RemoteWorker) -> Infallible {
+    /// Keeps the probes, the metrics and the known nodes current, and announces the first readiness.
+    async fn observe(&self, worker: &RemoteWorker, known: &mut KnownNodes) -> Infallible {
         let mut is_announced = false;
         loop {
+            known.save(worker.nodes()).await;
             let reasons = worker.unready_reasons();
             let is_ready = reasons.is_empty();
             if let Some(engine) = &self.engine {

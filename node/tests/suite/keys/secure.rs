@@ -63,7 +63,7 @@ async fn peer_rpcs_need_the_node_credential(secure: &Secure) {
     let anonymous = secure.connection(1);
     for line in [anonymous.clone(), secure.admin.authorize(anonymous.clone())] {
         let cluster = || NAME.to_owned();
-        let disk = DiskRequest { cluster: cluster(), to: 1 };
+        let disk = DiskRequest { cluster: cluster(), to: 1, ..Default::default() };
         let library = ListLibraryRequest { cluster: cluster(), refresh: false };
         let liveness = LivenessRequest { cluster: cluster(), without_peers: false };
         for status in [

@@ -49,8 +49,8 @@ pub(super) const FIELDS: &[Field] = &[
         expected: "an address http://host:port or https://host:port, or nothing",
         doc: "The gRPC URL of any node of the cluster to join. A node with an empty data directory\n\
               sends cluster_token to it, and receives its id and the cluster name. With https://, an\n\
-              ephemeral worker uses TLS without any file; otherwise `[tls]` decides. Such a worker\n\
-              takes several URLs, separated by commas, and uses any that it can reach.",
+              ephemeral worker uses TLS without any file; otherwise `[tls]` decides. Such a worker,\n\
+              or a node with rejoin, takes several URLs, separated by commas, and uses any that works.",
         set: |config, text| {
             config.joins_with_tls = text.starts_with("https://");
             let address = |url: &str| {
@@ -94,6 +94,28 @@ pub(super) const FIELDS: &[Field] = &[
         promote,
         "Become a voter after joining and catching up. Otherwise a new member stays a learner\n\
          until `atelier member promote`."
+    ),
+    switch!(
+        "rejoin",
+        rejoin,
+        "After joining with an empty data directory, take the place of the member that had this\n\
+         address, as `atelier member replace` does. `atelier deploy bundle` sets it."
+    ),
+    number!(
+        "replaces",
+        0..=18_446_744_073_709_551_615_u64,
+        "",
+        replaces,
+        "With rejoin, the id of a member at another address whose place this node takes; 0 for none."
+    ),
+    list!(
+        "learners",
+        "comma-separated addresses http://host:port, or nothing",
+        addresses,
+        |addresses: &Vec<String>| addresses.join(","),
+        learners,
+        "The cluster's machines that are not in `peers`. A node with an empty data directory asks\n\
+         them first, and founds no cluster if one of them has data."
     ),
     switch!(
         "witness",
@@ -199,6 +221,12 @@ fn parse_peers(text: &str) -> Option<Vec<Member>> {
     };
     let peers: Vec<Member> = text.split(',').map(peer).collect::<Option<_>>()?;
     (peers.len() <= limits::NODES_MAX).then_some(peers)
+}
+
+fn addresses(text: &str) -> Option<Vec<String>> {
+    let urls = text.split(',').map(str::trim).filter(|url| !url.is_empty());
+    let addresses: Vec<String> = urls.map(address_of).collect::<Option<_>>()?;
+    (addresses.len() <= limits::NODES_MAX).then_some(addresses)
 }
 
 fn name(text: &str) -> Option<String> {

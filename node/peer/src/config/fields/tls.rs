@@ -28,7 +28,8 @@ pub(super) const FIELDS: &[Field] = &[
         path_text,
         tls.ca,
         "The CA that signs node and client certificates. gRPC then requires a client\n\
-         certificate; HTTP does not. Required for TLS with more than one node."
+         certificate; HTTP does not. Required for TLS with more than one node. For a worker\n\
+         with a token and no certificate, it names the CAs of a load balancer that ends TLS."
     ),
     switch!(
         "tls.client_certificate_optional",

@@ -63,7 +63,7 @@ impl Access {
             }
         };
         let secret = token.map_or_else(|| config.cluster_token.clone(), WorkerToken::key);
-        let dial = Arc::new(WorkerDial::new(trust, proxy));
+        let dial = Arc::new(WorkerDial::with_balancer_ca(trust, proxy, &config.tls)?);
         Ok(Access { addresses, dial, tls, has_worker_token, secret, uses_tls })
     }
 
