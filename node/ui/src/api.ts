@@ -6,6 +6,7 @@
 
 import { signal } from "@preact/signals";
 import { authorization, noticeStatus, type Caller } from "./access";
+import { atNode, leaveIfFailed, movedTo, noteNodes } from "./nodes";
 import type {
   Cluster, Config, ConfigVersion, Detail, Findings, Job, JobList, Member, Models, Order, Phase, Imported, Schemas,
   Queue, Regions, RolloutPlan, SettingValue, Takes, TrailRecord, Uploaded,
@@ -22,6 +23,7 @@ const READ_MS_MAX = 8_000;
 const WRITE_MS_MAX = 40_000;
 /** For a picture: 64 MiB over a slow line. */
 const PICTURE_MS_MAX = 300_000;
+const WHO_AM_I = "/api/v1/auth/whoami";
 
 /** The peer that answered last, by its id; 0 before the first answer. */
 export const servedBy = signal(0);
@@ -95,19 +97,34 @@ export function retryAfter(header: string | null): number | null {
 
 type Options = RequestInit & { headers?: Record<string, string> };
 
+/** If the node has failed, the page moves to another, and repeats there what is safe to repeat. */
 export async function call<T>(path: string, options: Options = {}, within = READ_MS_MAX): Promise<T> {
+  const node = movedTo.peek();
+  try {
+    return await callOnce<T>(path, options, within);
+  } catch (error) {
+    const hasFailed = error instanceof ApiError && (error.refusal === "unreachable" || error.status === 503);
+    const isRepeatable = (options.method ?? "GET") === "GET" || "idempotency-key" in (options.headers ?? {});
+    if (hasFailed && (await leaveIfFailed(node)) && isRepeatable) return callOnce(path, options, within);
+    throw error;
+  }
+}
+
+async function callOnce<T>(path: string, options: Options, within: number): Promise<T> {
+  const node = movedTo.peek();
   let response: Response;
   let text: string;
   try {
     const headers = { ...authorization(), ...options.headers };
-    response = await fetch(underPrefix(path), { ...options, headers, signal: AbortSignal.timeout(within) });
+    response = await fetch(atNode(underPrefix(path)), { ...options, headers, signal: AbortSignal.timeout(within) });
     text = await response.text();
   } catch (error) {
-    reachable.value = false;
+    if (movedTo.peek() === node) reachable.value = false;
     throw new ApiError("unreachable", String(error), 0, 2);
   }
   // A key that is only being tried says nothing about the current one.
   if (!options.headers?.["authorization"]) noticeStatus(response.status);
+  if (response.ok && path === WHO_AM_I) noteNodes(response.headers.get("x-atelier-nodes"));
   const served = response.headers.get("x-served-by");
   if (served) servedBy.value = Number(served);
   const date = Date.parse(response.headers.get("date") ?? "");
@@ -164,7 +181,7 @@ export function artifactUrl(digest: string): string {
 /** The bytes of a picture of this peer's. */
 export async function getPicture(url: string, method = "GET"): Promise<Blob> {
   // The key replaces a signature, which may have expired.
-  const unsigned = url.replace(/\?.*\bsignature=.*/, "");
+  const unsigned = atNode(url.replace(/\?.*\bsignature=.*/, ""));
   let response: Response;
   try {
     response = await fetch(unsigned, { method, headers: authorization(), signal: AbortSignal.timeout(PICTURE_MS_MAX) });
@@ -179,7 +196,7 @@ export async function getPicture(url: string, method = "GET"): Promise<Blob> {
 
 /** Asks who the caller is, with the current key or with the given one. */
 export function whoAmI(key = ""): Promise<Caller> {
-  return call("/api/v1/auth/whoami", { headers: authorization(key) });
+  return call(WHO_AM_I, { headers: authorization(key) });
 }
 
 export function getJob(id: string): Promise<Job> {
@@ -201,7 +218,7 @@ export function listJobs(phases: Phase[], limit: number, after: string | null = 
 }
 
 export function eventsUrl(ids: string[]): string {
-  return underPrefix(`/api/v1/events?jobs=${ids.map(encodeURIComponent).join(",")}&previews=1`);
+  return atNode(underPrefix(`/api/v1/events?jobs=${ids.map(encodeURIComponent).join(",")}&previews=1`));
 }
 
 /** Reads how an image was generated, from its data: URL or from its copied parameters. */

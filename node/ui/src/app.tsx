@@ -4,7 +4,7 @@ import { computed, effect, untracked } from "@preact/signals";
 import type { ComponentType } from "preact";
 import { useLayoutEffect } from "preact/hooks";
 import { caller, may, type Permission } from "./access";
-import { reachable, servedBy } from "./api";
+import { servedBy } from "./api";
 import { ClusterPage } from "./cluster/cluster";
 import { SettingsPage } from "./cluster/settings-page";
 import { DrawPage } from "./draw/draw";
@@ -12,6 +12,7 @@ import { rows, startJobs } from "./draw/jobs";
 import { isOver } from "./draw/tracked";
 import { GalleryPage } from "./gallery/page";
 import { JobsPage } from "./jobs/page";
+import { ConnectionBanner } from "./parts/connection-banner";
 import { route, routeId, ROUTES, type Route } from "./route";
 import { startSession } from "./session";
 import { Account, SignIn, wantsSignIn } from "./sign-in";
@@ -69,7 +70,7 @@ export function App() {
           {t.value.languageSwitch}
         </button>
       </header>
-      <div role="status">{!reachable.value && <p class="banner">{t.value.unreachable}</p>}</div>
+      <div role="status"><ConnectionBanner /></div>
       <main id="main" class={PAGES[page.value].fullWidth ? "full-width" : ""} tabIndex={-1}><Content /></main>
     </>
   );

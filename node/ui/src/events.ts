@@ -11,6 +11,7 @@ import { apiKey } from "./access";
 import { eventsUrl, parse } from "./api";
 import { EVENT_NAMES, indexOf, type Told } from "./draw/tracked";
 import { KeyedEvents } from "./keyed-events";
+import { leaveIfFailed, movedTo } from "./nodes";
 
 /** Jobs that a peer tells in one stream; later ones follow when earlier ones have ended. */
 export const FOLLOWED_MAX = 64;
@@ -42,6 +43,7 @@ export class JobEvents {
 
   constructor(private readonly listener: Listener) {
     document.addEventListener("visibilitychange", () => this.reopen(SETTLE_MS));
+    movedTo.subscribe(() => this.ids.length > 0 && this.reopen(SETTLE_MS));
   }
 
   /** Follows these and no others. Ids rise with time, so the oldest come first. */
@@ -84,6 +86,7 @@ export class JobEvents {
       // A stream ends with its last job, and its replacement is already scheduled.
       if (ids.join(",") !== this.following) return;
       this.listener.connected(false);
+      void leaveIfFailed(movedTo.peek());
       if (source.readyState === EventSource.CLOSED && source === this.source) void this.refused(ids);
     };
   }

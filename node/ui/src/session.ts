@@ -4,9 +4,12 @@ import { effect } from "@preact/signals";
 import { apiKey, caller } from "./access";
 import { ApiError, whoAmI } from "./api";
 import { clearKept } from "./draw/kept";
+import { otherNodes } from "./nodes";
 import { currentEpoch, dropKey, endEpoch, loadKey, scoped, storeKey } from "./session-store";
 
 const RETRY_MS = 2_000;
+/** Between two checks of the node. A machine that has lost power closes no connection. */
+const WATCH_MS = 5_000;
 /** How long a new tab waits for a key before it starts without one. A later offer reloads it. */
 const OFFER_WAIT_MS = 200;
 
@@ -32,6 +35,13 @@ export async function startSession(): Promise<void> {
   });
   shareKey(tabs, epoch);
   await identify();
+  setTimeout(() => void watchNode(), WATCH_MS);
+}
+
+/** Keeps the list of nodes current, and notices a failure while nothing else is requested. */
+async function watchNode(): Promise<void> {
+  if (otherNodes.peek() !== null && !document.hidden) await whoAmI().catch(() => null);
+  setTimeout(() => void watchNode(), WATCH_MS);
 }
 
 function requestKey(tabs: BroadcastChannel, epoch: string): Promise<string> {

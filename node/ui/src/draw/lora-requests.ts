@@ -2,6 +2,7 @@
 
 import { authorization, noticeStatus } from "../access";
 import { ApiError, call, codeOf, messageOf, underPrefix } from "../api";
+import { atNode } from "../nodes";
 import type { Detail } from "../wire";
 
 const BYTES = { "content-type": "application/octet-stream" };
@@ -41,7 +42,7 @@ export function sendLora(
     signal.throwIfAborted();
     const request = new XMLHttpRequest();
     const query = new URLSearchParams({ name, replace: `${replace}` });
-    request.open("POST", underPrefix(`/api/v1/loras/upload?${query}`));
+    request.open("POST", atNode(underPrefix(`/api/v1/loras/upload?${query}`)));
     for (const header of Object.entries({ ...authorization(), ...BYTES })) {
       request.setRequestHeader(...header);
     }

@@ -3,6 +3,7 @@
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { apiKey } from "../access";
 import { clusterNow, getPicture } from "../api";
+import { movedTo } from "../nodes";
 
 /** A signed URL must stay valid this long, so that a link still works when it is clicked. */
 const MARGIN_MS = 600_000;
@@ -31,7 +32,9 @@ export function useImageUrl(
   const [fetched, setFetched] = useState<{ path: string; src: string | null } | null>(null);
   const hasKey = apiKey.value !== "";
   const isExpiring = useMemo(() => needsKey(first, clusterNow()), [first]);
-  const fetches = hasKey && path !== "" && (isExpiring || failed === path);
+  // The content security policy lets only scripts load from another node.
+  const node = movedTo.value;
+  const fetches = path !== "" && (node !== "" || (hasKey && (isExpiring || failed === path)));
   useEffect(() => {
     if (!fetches) return;
     let isCurrent = true;
@@ -48,7 +51,7 @@ export function useImageUrl(
       if (src) URL.revokeObjectURL(src);
       setFetched(null);
     };
-  }, [path, fetches]);
+  }, [path, fetches, node]);
   const onError = () => setFailed(path);
   if (!fetches) return { src: first, isLost: failed === path, onError };
   const src = fetched?.path === path ? fetched.src : undefined;

@@ -38,6 +38,9 @@ export const en = {
   tabCluster: "Cluster",
   answeredBy: (node: number) => `served by node ${node}`,
   unreachable: "This node is not responding. Retrying; you can also open another node's address.",
+  noNodeReachable:
+    "This node is not responding, and this page can use no other, as happens through a tunnel. Retrying; the other nodes are at:",
+  movedToNode: "The node that served this page failed, so the page now uses another. To reload, open:",
   languageSwitch: "中文",
   languageSwitchLabel: "Switch to Chinese",
   comma: ", ",

@@ -103,6 +103,8 @@ export const zh: Texts = {
   tabCluster: "集群",
   answeredBy: (node) => `由节点 ${node} 应答`,
   unreachable: "此节点没有响应。页面会继续重试；集群的其他地址显示同样的内容。",
+  noNodeReachable: "此节点没有响应，页面也无法使用其他节点（通过隧道访问时会这样）。正在重试；其他节点的地址：",
+  movedToNode: "提供此页面的节点出现故障，页面已改用另一个节点。如需重新加载，请打开：",
   languageSwitch: "English",
   languageSwitchLabel: "切换到英文",
   comma: "，",

@@ -42,7 +42,7 @@ export const cluster: Record<string, string> = {
   replace_needs_quorum: "`atelier member replace` 需要 {quorum} 个投票成员同意",
   fix_recover: `若多数成员已永久丢失：请${recover}`,
   fix_stop_and_recover: `若多数成员已永久丢失：请先停止不参与共识的节点，再${recover}`,
-  fix_quorum_first: "请先处理“法定人数”一项：`--join` 和 `atelier member replace` 都需要领导者",
+  fix_quorum_first: "请先处理“法定人数”一项：只有存在领导者时，节点才能重新加入或被替换",
   leader_is: "节点 {node} 是领导者",
   leader_missing: "没有获得多数支持的领导者",
   fix_see_quorum: "请查看“法定人数”一项；选举通常需要约一秒",
@@ -105,6 +105,9 @@ export const cluster: Record<string, string> = {
   nodes_differ: "共有 {count} 种：{values}",
   fix_finish_upgrade: "请完成升级：用最新版本重启其余节点",
   states_differ: "各节点在同一日志位置的状态不同",
+  cluster_ids_differ: "从集群 ID 来看，这些节点属于不同的集群：{nodes}",
+  fix_cluster_ids:
+    "其中一个集群很可能是在空磁盘上新建的：请停止它的节点，并保留所有数据目录。如果另一个集群没有法定人数，请在那里运行 `atelier cluster recover`；然后用 `atelier deploy bundle URL | ssh root@HOST atelier deploy install --fresh` 添加已停止的节点",
   fix_states_differ: "请保留所有数据目录；`atelier cluster verify` 会显示哪个节点不同",
   skew_from_majority: "与多数节点相差 {skew_ms} 毫秒",
   skew_from_observer: "与本机相差 {skew_ms} 毫秒",

@@ -52,7 +52,8 @@ export const findings: Record<string, string> = {
   fix_advertise: "请更正该节点的 listen.advertise",
   fix_wrong_process:
     "请确认 DNS 指向该节点当前的 IP 地址；更正 listen.advertise，或在该地址启动正确的节点",
-  fix_rejoin: "请用空的数据目录和 --join 启动它，然后运行 `atelier member replace`",
+  fix_rejoin:
+    "请运行 `atelier deploy bundle URL | ssh root@HOST atelier deploy install --fresh`；如果没有部署包，请用空的数据目录和 --join 启动它，然后运行 `atelier member replace`",
   fix_replace_member: "请运行 `atelier member replace {node} --by {newcomer}`",
   fix_remove_member: "请运行 `atelier member remove {node}`",
 
