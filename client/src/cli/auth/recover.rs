@@ -55,9 +55,13 @@ fn cluster_token(node: &toml::Table, config: Option<&Path>) -> Result<String, Fa
 fn read_config(path: &Path) -> Result<toml::Table, Failure> {
     let unreadable = |why: String| {
         Failure::new(Exit::Usage, format!("cannot read {}: {why}", path.display()))
-            .hint("--config takes the TOML file of a node; run this as a user who may read it")
+            .hint("--config takes the TOML file or the bundle of a node; run this as a user who may read it")
     };
     let text = atelier_files::text::read(path).map_err(|error| unreadable(error.to_string()))?;
     // The whole error would quote the line, which may be the token's.
-    text.parse::<toml::Table>().map_err(|error| unreadable(error.message().into()))
+    let parse =
+        |text: &str| text.parse::<toml::Table>().map_err(|it| unreadable(it.message().into()));
+    let file = parse(&text)?;
+    // A bundle holds the configuration as a text.
+    file.get("config").and_then(toml::Value::as_str).map_or_else(|| Ok(file.clone()), parse)
 }

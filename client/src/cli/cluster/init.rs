@@ -1,6 +1,6 @@
 //! `atelier cluster init`: generates a join token and a configuration or bundle for each node.
 
-mod file;
+pub(super) mod file;
 pub(super) mod layout;
 pub(super) mod secure;
 
@@ -204,7 +204,7 @@ fn check_places(peers: &[String]) -> Result<(), Failure> {
 }
 
 /// HTTP goes below gRPC, as in the daemon's defaults.
-const fn http_port(grpc: u16) -> u16 {
+pub(crate) const fn http_port(grpc: u16) -> u16 {
     if grpc > 1 { grpc - 1 } else { grpc + 1 }
 }
 

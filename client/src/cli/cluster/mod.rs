@@ -12,6 +12,8 @@ mod status_table;
 mod transfer;
 mod verify;
 
+pub(crate) use init::{file::listener, http_port, layout::is_name};
+
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
 use args::ClusterCommand;

@@ -7,6 +7,7 @@ use atelier_prompt::label::TOY;
 
 use super::status_table;
 use crate::cli::address::same;
+use crate::cli::connection::cluster_ids;
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::connection::explain::{no_response, unformed};
 use crate::cli::cpu_fallback;
@@ -38,12 +39,15 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
         return Err(no_response(context, &survey).await);
     }
     let mut view = view(&survey);
-    let (models, regions, pools, fallbacks) = tokio::join!(
+    let (models, regions, pools, fallbacks, ids) = tokio::join!(
         model::details(context, &survey),
         region::details(context, &survey),
         pool::details(context, &survey),
-        cpu_fallback::details(context, &survey)
+        cpu_fallback::details(context, &survey),
+        cluster_ids::read(context, &survey)
     );
+    let split = atelier_health::cluster_ids::check(&ids);
+    view.warnings.extend(split.map(|finding| format!("{}; {}", finding.found, finding.fix)));
     let fallbacks = fallbacks.unwrap_or_default();
     let pools = pools.unwrap_or_default();
     view.pools = pools.iter().map(PoolView::new).collect();

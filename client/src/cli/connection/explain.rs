@@ -48,6 +48,9 @@ pub(crate) async fn where_to_look(context: &Context, survey: &Survey) -> Vec<Str
                      a node reloads its files within seconds";
         return vec![renew.to_owned()];
     }
+    if let Some(hint) = wrong_port::hint_with_tls(survey) {
+        return vec![hint];
+    }
     let other_port = wrong_port::hint(&context.connection.endpoints).await;
     other_port.into_iter().chain(nobody(asks_default(context))).collect()
 }

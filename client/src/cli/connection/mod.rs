@@ -1,6 +1,7 @@
 //! How commands reach the cluster, and what they report when they cannot.
 
 pub(crate) mod args;
+pub(crate) mod cluster_ids;
 pub(crate) mod context;
 pub(crate) mod credential;
 pub(crate) mod explain;

@@ -62,6 +62,14 @@ impl TlsFiles {
         Self { ca: Some(ca.to_owned()), ..Self::default() }
     }
 
+    /// Uses another file for the CA if its own is gone.
+    pub(crate) fn with_fallback_ca(mut self, fallback: Option<PathBuf>) -> Self {
+        if self.ca.as_ref().is_some_and(|ca| !ca.exists()) {
+            self.ca = fallback.or(self.ca);
+        }
+        self
+    }
+
     /// Whether none is named.
     pub(crate) fn are_none(&self) -> bool {
         *self == Self::default()

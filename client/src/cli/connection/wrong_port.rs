@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use atelier_client::{Error, Survey};
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -19,10 +20,21 @@ pub(crate) async fn hint(endpoints: &[String]) -> Option<String> {
     let answers = join_all(looks).await;
     let (web, _) =
         endpoints.iter().zip(answers).find(|(_, answer)| matches!(answer, Ok(Ok(true))))?;
-    Some(format!(
-        "{web} is an HTTP port; use the node's gRPC port (`listen.grpc`), which is 7861 if HTTP \
-         is on 7860"
-    ))
+    Some(advice(web))
+}
+
+/// The same for TLS, where an HTTP port refuses to negotiate HTTP/2.
+pub(crate) fn hint_with_tls(survey: &Survey) -> Option<String> {
+    let is_web = |error: &Error| format!("{error:?}").contains("NoApplicationProtocol");
+    let web = survey.answers.iter().find(|it| it.status.as_ref().is_err_and(is_web))?;
+    Some(advice(&web.address))
+}
+
+fn advice(endpoint: &str) -> String {
+    format!(
+        "{endpoint} is an HTTP port; use the node's gRPC port (`listen.grpc`), which is 7861 if \
+         HTTP is on 7860, and forward that port too in a tunnel"
+    )
 }
 
 async fn is_web(endpoint: &str) -> io::Result<bool> {

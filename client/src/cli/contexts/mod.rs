@@ -68,7 +68,8 @@ pub(crate) fn resolve(connection: &mut Connection) -> Result<(), Failure> {
     connection.region = connection.region.take().or_else(|| named.region.clone());
     connection.credential.of_context.clone_from(&named.api_key);
     if connection.tls.are_none() {
-        connection.tls = named.tls.clone();
+        let copy = ca_copy(&name).filter(|copy| copy.exists());
+        connection.tls = named.tls.clone().with_fallback_ca(copy);
     }
     Ok(())
 }
@@ -105,6 +106,7 @@ pub(crate) fn run(context: &Context, command: ContextCommand) -> Result<Exit, Fa
         ContextCommand::Remove { name } => {
             known.contexts.remove(&name).ok_or_else(|| unknown(&name))?;
             known.current = known.current.filter(|current| *current != name);
+            drop(ca_copy(&name).map(std::fs::remove_file));
         }
     }
     save(&path, &known)?;
@@ -150,6 +152,9 @@ pub(crate) fn add_admin(
         Failure::new(Exit::Failed, format!("cannot write {}: {}", path.display(), failure.what))
             .hint("the cluster's files are complete; save its context with `atelier context add`")
     })?;
+    if let Some(copy) = ca_copy(name) {
+        std::fs::copy(ca, copy)?;
+    }
     note(&format!("saved context {name} with the admin key; current context: {current}"));
     if current != name {
         note(&format!("warning: commands use {current} until you run: atelier context use {name}"));
@@ -223,6 +228,13 @@ fn file() -> Option<PathBuf> {
     let config = filled("XDG_CONFIG_HOME").map(PathBuf::from);
     let config = config.or_else(|| Some(PathBuf::from(filled("HOME")?).join(".config")));
     Some(config?.join("atelier/contexts.toml"))
+}
+
+/// Where `cluster init` leaves a copy of a context's CA, in case its directory is moved.
+fn ca_copy(name: &str) -> Option<PathBuf> {
+    file()
+        .filter(|_| crate::cli::cluster::is_name(name))
+        .map(|it| it.with_file_name(format!("{name}.ca.pem")))
 }
 
 fn load(path: &Path) -> Result<Contexts, Failure> {

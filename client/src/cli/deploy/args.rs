@@ -21,13 +21,40 @@ pub(crate) enum DeployCommand {
     Balancer(Balancer),
     /// Issue a certificate for a node or a proxy, from the CA of `cluster init --secure`
     Certificate(CertificateArgs),
-    /// Install a node's bundle or a worker token from standard input, and start its systemd service
+    /// Print a current bundle, with which `deploy install` adds, renews, moves or replaces a node
+    Bundle(BundleArgs),
+    /// Install a node's bundle or a worker token from standard input, and start it under systemd or Supervisor
     Install(InstallArgs),
 }
 
 #[derive(Debug, clap::Args)]
+pub(crate) struct BundleArgs {
+    /// The node's advertised gRPC address, http://host:port. A member's address selects that member
+    #[arg(value_name = "URL", value_parser = member_url)]
+    pub(crate) address: String,
+    /// The member that has moved to this address, with or without its disk
+    #[arg(long, value_name = "ID", value_parser = crate::cli::parse::node)]
+    pub(crate) member: Option<u64>,
+    /// The region of a new node
+    #[arg(long, value_name = "NAME", conflicts_with = "member", value_parser = region)]
+    pub(crate) region: Option<String>,
+    /// Make a new node a voter once it has caught up
+    #[arg(long, conflicts_with = "member")]
+    pub(crate) promote: bool,
+    /// Make a new node a voter without an engine
+    #[arg(long, conflicts_with = "member")]
+    pub(crate) witness: bool,
+    /// The gRPC port inside a container, if the URL's port is mapped to it
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(2..))]
+    pub(crate) listen_port: Option<u16>,
+    /// Directory in which `cluster init --secure --bundles` wrote its files
+    #[arg(long, default_value = ".", value_name = "DIR")]
+    pub(crate) directory: PathBuf,
+}
+
+#[derive(Debug, Default, clap::Args)]
 pub(crate) struct InstallArgs {
-    /// Only write the files, without calling systemd
+    /// Only write the files, without calling systemd or Supervisor
     #[arg(long)]
     pub(crate) no_start: bool,
     /// Join a running cluster under a new id, through the node at this gRPC URL, as after a lost disk
@@ -36,6 +63,28 @@ pub(crate) struct InstallArgs {
     /// With --join: become a voter after catching up
     #[arg(long, requires = "join")]
     pub(crate) promote: bool,
+    /// Replace the installed credentials with those of a new `cluster init`, as after they were stolen
+    #[arg(long, conflicts_with = "join")]
+    pub(crate) renew: bool,
+    /// Set the node's data aside, so that it rejoins under a new id; needs a bundle of `deploy bundle`
+    #[arg(long, conflicts_with_all = ["join", "renew", "no_start"])]
+    pub(crate) fresh: bool,
+    /// A new node's data directory, as an absolute path [default: /var/lib/atelier]
+    #[arg(long, value_name = "DIR", value_parser = absolute_path)]
+    pub(crate) data: Option<String>,
+    /// Use Supervisor, and write the program to this file [default: without systemd, a file in
+    /// /etc/supervisor/conf.d or /etc/supervisord.d]
+    #[arg(long, value_name = "FILE", conflicts_with = "no_start")]
+    pub(crate) supervisor: Option<PathBuf>,
+}
+
+fn absolute_path(text: &str) -> Result<String, &'static str> {
+    text.starts_with('/').then(|| text.to_owned()).ok_or("expected an absolute path")
+}
+
+fn region(text: &str) -> Result<String, &'static str> {
+    let is_name = crate::cli::cluster::is_name(text);
+    is_name.then(|| text.to_owned()).ok_or("expected 1 to 64 letters, digits, `-` or `_`")
 }
 
 fn member_url(text: &str) -> Result<String, String> {
@@ -72,6 +121,9 @@ pub(crate) struct ProxyArgs {
     /// Serve HTTPS with this PEM file, which holds a certificate and its private key
     #[arg(long, value_name = "FILE")]
     pub(crate) listen_pem: Option<PathBuf>,
+    /// Where the proxy's machine has the nodes' CA certificate [default: the path of --ca]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) ca_path: Option<PathBuf>,
 }
 
 #[derive(Debug, clap::Args)]

@@ -1,5 +1,6 @@
 //! A cluster's CA, and the certificates that it signs.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
+use x509_parser::extensions::GeneralName;
 
 use super::new_files::NewFile;
 use crate::cli::failure::{Exit, Failure};
@@ -31,7 +33,7 @@ const NODE_DAYS: i64 = 820;
 /// A CA with its private key.
 pub(crate) struct Ca {
     issuer: Issuer<'static, KeyPair>,
-    certificate: String,
+    pub(super) certificate: String,
 }
 
 /// Parses a host name or an IP address for a certificate.
@@ -41,6 +43,22 @@ pub(crate) fn host(text: &str) -> Result<String, String> {
         Ok(_) => Ok(host.to_ascii_lowercase()),
         Err(_) => Err("expected a host name or an IP address, without a scheme or port".to_owned()),
     }
+}
+
+/// Returns the host names and IP addresses in a PEM certificate.
+pub(super) fn names_in(pem: &str) -> Option<Vec<String>> {
+    let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
+    let text = |name: &GeneralName<'_>| match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            Some(v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from)).ok()?.to_string())
+        }
+        _ => None,
+    };
+    let names = certificate.subject_alternative_name().ok()??;
+    Some(names.value.general_names.iter().filter_map(text).collect())
 }
 
 impl Ca {
@@ -149,6 +167,14 @@ mod tests {
 
         std::fs::copy(other.path().join(CA_KEY), one.path().join(CA_KEY)).unwrap();
         assert!(issue().err().unwrap().what.contains("does not verify"));
+    }
+
+    #[test]
+    fn the_names_of_a_certificate_are_read_back() {
+        let hosts = ["10.0.0.9", "images.example"].map(str::to_owned);
+        let [certificate, _] = Ca::generate().unwrap().0.issue("peer", &hosts).unwrap();
+        let names = names_in(&certificate.text).unwrap();
+        assert_eq!(names, ["10.0.0.9", "127.0.0.1", "::1", "images.example", "localhost"]);
     }
 
     #[test]

@@ -1,36 +1,39 @@
 //! `atelier deploy install`: installs a node's bundle or a worker token, and starts its service.
 
-use std::fs::Permissions;
 use std::io::{self, ErrorKind, IsTerminal, Read};
-use std::os::unix::fs::{PermissionsExt, fchown};
-use std::path::Path;
-use std::process::Command;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
-use atelier_files::atomic::{self, Durability};
+use anyhow::Context as _;
 use atelier_proto::worker_token::{TokenError, WorkerToken};
 
+use super::admission;
 use super::args::InstallArgs;
 use super::bundle::{Bundle, CONFIG_DIRECTORY, DATA_DIRECTORY};
 use super::ca::CA_CERTIFICATE;
+use super::host::{self, has_data, write};
+use super::manager::{Managed, NODE, Program, WORKER};
+use super::node_config::NodeConfig;
+use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::text::note;
 
 /// Longer input is refused. A bundle that lists 64 voters has less than half of this.
 const INPUT_BYTES_MAX: usize = 64 * 1024;
-const NODE_UNIT: &str = "atelierd";
-const NODE_USER: &str = "atelier";
-/// The settings in the Debian package's `peer.toml`, the only file that is ever replaced.
+const CONFIG: &str = "peer.toml";
+const TOKEN: &str = "worker.token";
+/// The settings in the Debian package's `peer.toml`, which any bundle replaces.
 const PACKAGED_CONFIG: &str =
     "node = 1\ndata = '/var/lib/atelier'\nengine.model = '/usr/share/atelier/toy/model'";
 
-/// A systemd unit and its files.
+/// A service and its files.
 struct Service {
-    unit: &'static str,
-    /// Names and contents. The file that the unit names is last, so it never lacks the others.
+    program: &'static Program,
+    /// Names and contents. The file that the service names is last, so it never lacks the others.
     files: Vec<(&'static str, String)>,
-    /// What a node does on an empty disk. `None` for a worker.
-    first_start: Option<String>,
+    /// With the configuration that is installed. `None` for a worker.
+    bundle: Option<Bundle>,
+    /// Whether the files and the data that are there belong to the same node or cluster.
+    is_renewal: bool,
     /// Whether the node needs a new id, and so cannot use even its own earlier data.
     rejoins: bool,
 }
@@ -40,41 +43,51 @@ enum Input {
     Worker(WorkerToken),
 }
 
-pub(super) async fn run(args: &InstallArgs) -> Result<Exit, Failure> {
-    let (service, start) = (Service::new(Input::from_stdin().await?, args)?, !args.no_start);
+pub(super) async fn run(context: &Context, args: &InstallArgs) -> Result<Exit, Failure> {
+    let (input, directory) = (Input::from_stdin().await?, Path::new(CONFIG_DIRECTORY));
+    let service = Service::new(input, args, directory)?;
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::new(Exit::Failed, "only root can install a service").hint("use sudo"));
     }
-    let (unit, directory) = (service.unit, Path::new(CONFIG_DIRECTORY));
-    let missing = service.missing(directory, Path::new(DATA_DIRECTORY))?;
-    if start {
-        check_unit(unit)?;
+    let missing = service.missing(directory, &service.data())?;
+    let find = || Managed::find(service.program, args.supervisor.as_deref());
+    let managed = (!args.no_start).then(find).transpose()?;
+
+    if let Some(managed) = managed.as_ref().filter(|_| args.fresh || !missing.is_empty()) {
+        managed.stop()?;
     }
-    // systemd reads a worker's token as root.
-    let group = (unit == NODE_UNIT).then(node_group).transpose()?;
-    for (name, text) in &missing {
-        write(directory, name, text, group)
-            .with_context(|| format!("cannot write {CONFIG_DIRECTORY}/{name}"))?;
-        note(&format!("wrote {CONFIG_DIRECTORY}/{name}"));
+    service.write_files(
+        directory,
+        &missing,
+        managed.as_ref().is_some_and(Managed::is_supervisor),
+    )?;
+    if let Some(bundle) = &service.bundle {
+        prepare_data(&bundle.settings(), args.fresh)?;
     }
-    if missing.is_empty() {
-        note("the files are already installed");
+
+    let Some(managed) = managed else { return Ok(Exit::Ok) };
+    managed.start()?;
+    let Some(bundle) = &service.bundle else { return admission::of_worker(&managed).await };
+    let must_join = service.rejoins || (bundle.settings().is_current() && !args.renew);
+    admission::of_node(context, &managed, bundle, must_join).await
+}
+
+fn prepare_data(config: &NodeConfig, is_fresh: bool) -> anyhow::Result<()> {
+    let data = config.text("data");
+    if is_fresh && has_data(Path::new(data))? {
+        let folder =
+            host::set_aside(Path::new(data)).with_context(|| format!("cannot empty {data}"))?;
+        note(&format!(
+            "moved the node's data to {}; delete it when the cluster is whole",
+            folder.display()
+        ));
     }
-    if let Some(first_start) = &service.first_start
-        && !has_data(Path::new(DATA_DIRECTORY))?
-    {
-        // A restore needs it before systemd would create it.
-        execute("install", &["-d", "-m700", "-o", NODE_USER, "-g", NODE_USER, DATA_DIRECTORY])?;
-        note(first_start);
+    if !has_data(Path::new(data))? {
+        // A restore needs it before the service would create it.
+        host::create_directory(data)?;
+        note(&config.first_start());
     }
-    if start {
-        execute("systemctl", &["enable", unit])?;
-        // A node is not ready until the other machines are installed, so this must not wait.
-        let action = if missing.is_empty() { "start" } else { "restart" };
-        execute("systemctl", &[action, "--no-block", unit])?;
-        note(&format!("enabled {unit} and requested its start; for its log: journalctl -u {unit}"));
-    }
-    Ok(Exit::Ok)
+    Ok(())
 }
 
 impl Input {
@@ -86,7 +99,8 @@ impl Input {
         let read = tokio::task::spawn_blocking(|| Input::read(io::stdin())).await;
         read.context("cannot read standard input")?.map_err(|why| {
             let hint =
-                "`atelier cluster init --secure --bundles` and `atelier worker token` create them";
+                "`atelier cluster init --secure --bundles`, `atelier deploy bundle` and `atelier worker \
+                 token` create them";
             Failure::new(Exit::Usage, "standard input is not a bundle or a worker token")
                 .why([why])
                 .hint(hint)
@@ -117,57 +131,119 @@ impl Input {
 }
 
 impl Service {
-    fn new(input: Input, args: &InstallArgs) -> Result<Service, Failure> {
-        let rejoins = args.join.is_some();
+    fn new(input: Input, args: &InstallArgs, directory: &Path) -> Result<Service, Failure> {
         match input {
-            Input::Worker(_) if rejoins => {
-                Err(Failure::new(Exit::Usage, "--join needs a bundle, but got a worker token")
-                    .hint("leave it out; the token names its nodes"))
+            Input::Node(bundle) => Service::of_node(bundle, args, directory),
+            Input::Worker(_) if args.join.is_some() || args.fresh || args.data.is_some() => {
+                let what = "--join, --fresh and --data need a bundle, but got a worker token";
+                Err(Failure::new(Exit::Usage, what)
+                    .hint("leave them out; the token names its nodes")
+                    .hint("a worker's directory is ATELIER_DATA in /etc/atelier/environment"))
             }
             Input::Worker(token) => {
-                let files = vec![("worker.token", format!("{}\n", token.encode()))];
-                Ok(Service { unit: "atelier-worker", files, first_start: None, rejoins })
-            }
-            Input::Node(mut bundle) => {
-                if let Some(through) = &args.join {
-                    bundle.join(through, args.promote);
-                }
-                let first_start = Some(bundle.first_start());
-                let files = vec![
-                    (CA_CERTIFICATE, bundle.ca),
-                    ("peer.pem", bundle.certificate),
-                    ("peer.key", bundle.key),
-                    ("peer.toml", bundle.config),
-                ];
-                Ok(Service { unit: NODE_UNIT, files, first_start, rejoins })
+                let installed = atelier_files::text::read(&directory.join(TOKEN)).ok();
+                let installed = installed.and_then(|text| text.parse().ok());
+                let is_renewal =
+                    args.renew || installed.is_some_and(|it| is_same_cluster(&it, &token));
+                let files = vec![(TOKEN, format!("{}\n", token.encode()))];
+                Ok(Service { program: &WORKER, files, bundle: None, is_renewal, rejoins: false })
             }
         }
+    }
+
+    fn of_node(
+        mut bundle: Bundle,
+        args: &InstallArgs,
+        directory: &Path,
+    ) -> Result<Service, Failure> {
+        let mut config = bundle.settings();
+        if args.fresh && !config.is_current() {
+            return Err(Failure::new(
+                Exit::Usage,
+                "--fresh needs a current bundle; nothing was changed",
+            )
+            .hint("write one with `atelier deploy bundle URL`"));
+        }
+        if let Some(through) = &args.join {
+            config.join(through, args.promote);
+        }
+
+        let is_renewal = args.renew || config.is_current();
+        let mut files = Vec::new();
+        let installed = atelier_files::text::read(&directory.join(CONFIG)).ok();
+        match installed.filter(|text| is_renewal && !is_packaged(text)) {
+            Some(text) => {
+                let installed = check_same_node(&text, &bundle, args)?;
+                let mut updated = installed.clone();
+                updated.update_from(&config);
+                if updated == installed {
+                    bundle.config = text;
+                } else {
+                    bundle.config = updated.to_string();
+                    // Rewriting it drops the comments.
+                    files.push(("peer.toml.previous", text));
+                }
+            }
+            None => {
+                args.data.iter().for_each(|data| config.set("data", data.as_str()));
+                if config != bundle.settings() {
+                    bundle.config = config.to_string();
+                }
+            }
+        }
+
+        files.extend([
+            (CA_CERTIFICATE, bundle.ca.clone()),
+            ("peer.pem", bundle.certificate.clone()),
+            ("peer.key", bundle.key.clone()),
+            (CONFIG, bundle.config.clone()),
+        ]);
+        Ok(Service {
+            program: &NODE,
+            files,
+            bundle: Some(bundle),
+            is_renewal,
+            rejoins: args.join.is_some(),
+        })
+    }
+
+    fn data(&self) -> PathBuf {
+        self.bundle.as_ref().map_or(DATA_DIRECTORY.into(), |it| it.settings().text("data").into())
     }
 
     /// Returns the files that are yet to be written. Fails if other files or data are in the way.
     fn missing(&self, directory: &Path, data: &Path) -> Result<Vec<(&str, &str)>, Failure> {
         let conflict = |path: &Path, what: &str| {
-            let (path, unit) = (path.display(), self.unit);
-            Failure::new(Exit::Conflict, format!("{path} {what}; nothing was changed")).hint(
-                format!("if it is no longer needed, run `systemctl stop {unit}` and move it away"),
-            )
+            let renewal = match self.bundle {
+                Some(_) => {
+                    "to renew, move or replace this node, install the output of `atelier deploy bundle`"
+                }
+                None => "if the cluster has a new CA, add --renew",
+            };
+            Failure::new(Exit::Conflict, format!("{} {what}; nothing was changed", path.display()))
+                .hint(renewal)
+                .hint(format!(
+                    "if it is no longer needed, stop {} and move it away",
+                    self.program.name
+                ))
         };
         let unreadable = |path: &Path, error: io::Error| {
             Failure::new(Exit::Failed, format!("cannot read {}: {error}", path.display()))
         };
+
         let mut missing = Vec::new();
         for (name, text) in &self.files {
             let path = directory.join(name);
-            match std::fs::read_to_string(&path) {
+            match atelier_files::text::read(&path) {
                 Ok(found) if found == *text => continue,
-                Ok(found) if found.parse::<toml::Table>() == PACKAGED_CONFIG.parse() => {}
+                Ok(found) if self.is_renewal || is_packaged(&found) => {}
                 Ok(_) => return Err(conflict(&path, "exists with other contents")),
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(unreadable(&path, error)),
             }
             // Purging the package deletes only `peer.toml`. The key shows whose data is left.
-            let owns_data = missing.is_empty() && !self.rejoins;
-            if *name == "peer.toml"
+            let owns_data = (missing.is_empty() || self.is_renewal) && !self.rejoins;
+            if *name == CONFIG
                 && !owns_data
                 && has_data(data).map_err(|error| unreadable(data, error))?
             {
@@ -177,62 +253,77 @@ impl Service {
         }
         Ok(missing)
     }
-}
 
-fn has_data(directory: &Path) -> io::Result<bool> {
-    // A newly formatted disk has `lost+found`.
-    Ok(directory.try_exists()?
-        && !directory.read_dir()?.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found")))
-}
+    fn write_files(
+        &self,
+        directory: &Path,
+        files: &[(&str, &str)],
+        is_supervisor: bool,
+    ) -> anyhow::Result<()> {
+        let group = host::service_group()?;
+        host::allow_gpus()?;
+        for (name, text) in files {
+            // systemd reads a worker's token as root.
+            write(directory, name, text, self.bundle.is_some().then_some(group))
+                .with_context(|| format!("cannot write {CONFIG_DIRECTORY}/{name}"))?;
+            note(&format!("wrote {CONFIG_DIRECTORY}/{name}"));
+        }
+        if files.is_empty() {
+            note("the files are already installed");
+        }
 
-/// Fails unless systemd is running and has the unit.
-fn check_unit(unit: &str) -> Result<(), Failure> {
-    let hint = "this needs systemd, and the Debian package or the tarball in /usr/local; \
-                --no-start only writes the files";
-    for arguments in [&["daemon-reload"][..], &["cat", unit]] {
-        execute("systemctl", arguments).map_err(|error| Failure::from(error).hint(hint))?;
+        // Under Supervisor, the service itself reads them.
+        for name in [TOKEN, "environment"].into_iter().filter(|_| is_supervisor) {
+            host::share(&directory.join(name), group)?;
+        }
+        Ok(())
     }
-    Ok(())
 }
 
-/// Returns the group of the node's user. Creates both if necessary, since the tarball does not.
-fn node_group() -> anyhow::Result<u32> {
-    let find = || execute("id", &["-g", NODE_USER]);
-    let group = find().or_else(|_| {
-        let (home, shell) = (format!("--home-dir={DATA_DIRECTORY}"), "--shell=/usr/sbin/nologin");
-        execute("useradd", &["--system", "--user-group", &home, shell, NODE_USER])?;
-        find()
-    })?;
-    group.trim().parse().context("`id -g` did not print a number")
+fn is_packaged(config: &str) -> bool {
+    NodeConfig::parse(config) == NodeConfig::parse(PACKAGED_CONFIG)
 }
 
-/// Writes a file atomically and durably. Only its owner and `group` can ever read it.
-fn write(directory: &Path, name: &str, text: &str, group: Option<u32>) -> io::Result<()> {
-    if !directory.try_exists()? {
-        std::fs::create_dir(directory)?;
-        std::fs::set_permissions(directory, Permissions::from_mode(0o755))?;
+fn is_same_cluster(one: &WorkerToken, other: &WorkerToken) -> bool {
+    match one.tls {
+        true => one.ca_sha256.iter().any(|ca| other.ca_sha256.contains(ca)),
+        false => one.addresses.iter().any(|address| other.addresses.contains(address)),
+    }
+}
+
+/// Parses the installed configuration, and fails unless the bundle is for that node.
+fn check_same_node(
+    installed: &str,
+    bundle: &Bundle,
+    args: &InstallArgs,
+) -> Result<NodeConfig, Failure> {
+    let conflict = |what: String| {
+        Failure::new(
+            Exit::Conflict,
+            format!("{CONFIG_DIRECTORY}/{CONFIG} {what}; nothing was changed"),
+        )
+    };
+    let installed =
+        NodeConfig::parse(installed).ok_or_else(|| conflict("is not valid TOML".to_owned()))?;
+    let (new, address, cluster) =
+        (bundle.settings(), installed.address(), installed.text("cluster"));
+
+    let is_same_address = address == new.address() || bundle.moves_from.as_deref() == Some(address);
+    // A node without data is no member's, whatever it was.
+    let is_empty = args.fresh || has_data(Path::new(installed.text("data"))).is_ok_and(|has| !has);
+    if cluster != new.text("cluster") || !(is_same_address || (is_empty && new.is_current())) {
+        return Err(conflict(format!("is for another node, {address} of cluster {cluster}"))
+            .hint("if that node has moved, write its bundle with `atelier deploy bundle URL --member ID`")
+            .hint("if the file is no longer needed, move it away"));
     }
 
-    let file = atomic::stage(directory, text.as_bytes(), atomic::SECRET)?;
-    if group.is_some() {
-        fchown(file.as_file(), None, group)?;
-        file.as_file().set_permissions(Permissions::from_mode(0o640))?;
+    let data = installed.text("data");
+    if !data.starts_with('/') || args.data.as_ref().is_some_and(|wanted| wanted != data) {
+        return Err(conflict(format!("has the data directory {data:?}")).hint(
+            "stop the node, move its data, and set `data` in that file to the absolute path",
+        ));
     }
-    atomic::commit(file, &directory.join(name), Durability::Full)
-}
-
-/// Runs a program, and returns its standard output.
-fn execute(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
-    let output = Command::new(program).args(arguments).output();
-    let output = output.with_context(|| format!("cannot run {program}"))?;
-    let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        output.status.success(),
-        "`{program} {}` failed: {}",
-        arguments.join(" "),
-        error.trim()
-    );
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(installed)
 }
 
 #[cfg(test)]
@@ -245,12 +336,13 @@ mod tests {
         let (ca, [root, _]) = Ca::generate().unwrap();
         let [certificate, key] = ca.issue("peer-1", &[]).unwrap().map(|file| file.text);
         let config = format!("node = 1\ndata = {DATA_DIRECTORY:?}\ncluster_token = 'hidden'\n");
-        Bundle { config, certificate, key, ca: root.text }.encode()
+        Bundle { config, certificate, key, ca: root.text, moves_from: None }.encode()
     }
 
     fn service(bundle: &str, join: Option<&str>) -> Service {
-        let args = InstallArgs { no_start: true, join: join.map(str::to_owned), promote: false };
-        Service::new(Input::read(bundle.as_bytes()).unwrap(), &args).unwrap()
+        let args = InstallArgs { join: join.map(str::to_owned), ..InstallArgs::default() };
+        let nowhere = tempfile::tempdir().unwrap();
+        Service::new(Input::read(bundle.as_bytes()).unwrap(), &args, nowhere.path()).unwrap()
     }
 
     #[test]
@@ -281,6 +373,35 @@ mod tests {
     }
 
     #[test]
+    fn a_current_bundle_replaces_only_the_files_of_its_own_node() {
+        let [config, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let settings = |cluster: &str, host: &str| {
+            format!(
+                "cluster = '{cluster}'\ndata = {:?}\nlisten.advertise = '{host}'\n",
+                data.path()
+            )
+        };
+        write(config.path(), CONFIG, &(settings("studio", "a") + "log = 'debug'"), None).unwrap();
+        std::fs::create_dir(data.path().join("log")).unwrap();
+        let install = |cluster, host, moves_from: Option<&str>| {
+            let (config_text, moves_from) =
+                (settings(cluster, host) + "rejoin = true", moves_from.map(str::to_owned));
+            let bundle =
+                Bundle { config: config_text, moves_from, ..Bundle::decode(&bundle()).unwrap() };
+            let service =
+                Service::new(Input::Node(bundle), &InstallArgs::default(), config.path())?;
+            service.missing(config.path(), data.path()).map(|files| files[4].1.to_owned())
+        };
+
+        for renewed in [install("studio", "a", None), install("studio", "b", Some("a"))] {
+            assert!(renewed.is_ok_and(|it| it.contains("rejoin = true") && it.contains("debug")));
+        }
+        for refused in [install("studio", "b", None), install("other", "a", None)] {
+            assert!(refused.unwrap_err().what.contains("another node"));
+        }
+    }
+
+    #[test]
     fn damaged_input_is_refused_without_quoting_it() {
         let whole = bundle();
         let key = Bundle::decode(&bundle()).unwrap().key;
@@ -293,7 +414,7 @@ mod tests {
             &whole.replace("'hidden'", "hidden"),
             &whole.replace("PRIVATE KEY", "KEY"),
             &whole.replace("CERTIFICATE", "KEY"),
-            &whole.replace(DATA_DIRECTORY, "/srv"),
+            &whole.replace(DATA_DIRECTORY, "relative"),
         ] {
             assert!(!Input::read(text.as_bytes()).err().unwrap().contains("hidden"));
         }

@@ -1,13 +1,20 @@
-//! `atelier deploy`: installs a service, issues a certificate, or configures a load balancer.
+//! `atelier deploy`: writes a bundle, installs a service, issues a certificate, or
+//! configures a load balancer.
 
+mod admission;
 pub(crate) mod args;
 mod backend;
 pub(crate) mod bundle;
 pub(crate) mod ca;
+mod current_bundle;
 mod gdnsd;
+mod host;
 mod install;
 mod keepalived;
+mod manager;
 pub(crate) mod new_files;
+mod node_client;
+mod node_config;
 mod proxy;
 #[cfg(test)]
 mod tests;
@@ -22,12 +29,17 @@ pub(crate) async fn run(context: &Context, command: DeployCommand) -> Result<Exi
     match command {
         DeployCommand::Balancer(command) => balancer(context, command).await,
         DeployCommand::Certificate(args) => certificate(context, &args),
-        DeployCommand::Install(args) => install::run(&args).await,
+        DeployCommand::Bundle(args) => current_bundle::run(context, &args).await,
+        DeployCommand::Install(args) => install::run(context, &args).await,
     }
 }
 
 fn certificate(context: &Context, args: &CertificateArgs) -> Result<Exit, Failure> {
-    let files = ca::Ca::read(&args.directory)?.issue(&args.name, &args.hosts)?;
+    let ca = ca::Ca::read(&args.directory)?;
+    let mut files = ca.issue(&args.name, &args.hosts)?;
+    // A worker has only the CA's fingerprint, so a proxy must send the CA's certificate too.
+    files[0].text.push_str(&ca.certificate);
+
     for path in new_files::write_all(&args.directory, &files)? {
         context.output.line(&path)?;
     }
@@ -43,15 +55,16 @@ async fn balancer(context: &Context, command: Balancer) -> Result<Exit, Failure>
     let backends = backend::of(&members, primary.as_deref())?;
     // A node uses TLS on both of its ports or on neither.
     let tls = context.connection.tls.absolute()?;
-    let ca = tls.ca();
+    let mut ca = tls.ca();
     if let (Balancer::Nginx { args, .. } | Balancer::Haproxy(args), Some(_)) = (&command, ca) {
         proxy::warn_if_unencrypted(args);
+        ca = args.ca_path.as_deref().or(ca);
     }
-    let text = match command {
-        Balancer::Nginx { args, prefix } => proxy::nginx(&backends, &args, ca, prefix.as_deref())?,
-        Balancer::Haproxy(args) => proxy::haproxy(&backends, &args, ca)?,
-        Balancer::Keepalived(args) => keepalived::render(&backends, &args, ca.is_some()).await?,
-        Balancer::Gdnsd { listen } => gdnsd::render(&backends, listen, ca.is_some()).await?,
+    let text = match &command {
+        Balancer::Nginx { args, prefix } => proxy::nginx(&backends, args, ca, prefix.as_deref())?,
+        Balancer::Haproxy(args) => proxy::haproxy(&backends, args, ca)?,
+        Balancer::Keepalived(args) => keepalived::render(&backends, args, ca.is_some()).await?,
+        Balancer::Gdnsd { listen } => gdnsd::render(&backends, *listen, ca.is_some()).await?,
     };
     backend::warn_if_unreachable(&backends).await;
     context.output.bytes(text.as_bytes())?;

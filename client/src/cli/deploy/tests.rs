@@ -14,6 +14,7 @@ use crate::cli::fixtures;
 const LISTEN: &ProxyArgs = &ProxyArgs {
     listen: SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 7800),
     listen_pem: None,
+    ca_path: None,
 };
 
 fn member(node: u64, labels: &[(&str, &str)]) -> Member {
@@ -91,7 +92,8 @@ fn an_invalid_address_or_path_is_rejected() {
 #[test]
 fn proxies_verify_tls_nodes_and_can_serve_https() {
     let backends = backend::of(&[member(1, &[])], None).unwrap();
-    let args = ProxyArgs { listen: LISTEN.listen, listen_pem: Some("/proxy.pem".into()) };
+    let args =
+        ProxyArgs { listen: LISTEN.listen, listen_pem: Some("/proxy.pem".into()), ca_path: None };
     let ca = Some(Path::new("/ca.pem"));
     let nginx = proxy::nginx(&backends, &args, ca, None).unwrap();
     for line in ["7800 ssl;", "proxy_ssl_verify on;", "proxy_ssl_trusted_certificate /ca.pem;"] {

@@ -8,8 +8,8 @@ use super::pages::{code, pages, root, spans};
 use crate::cli::args::Args;
 
 const ALERTS: &str = "node/deploy/monitoring/rules.yml";
-/// Shell words that end a command.
-const SEPARATORS: [&str; 6] = ["|", "||", "&", "&&", ";", ">"];
+/// Shell words that end a command. A pipe is escaped in a table.
+const SEPARATORS: [&str; 7] = ["|", "\\|", "||", "&", "&&", ";", ">"];
 
 #[test]
 fn every_command_in_the_manual_exists() {

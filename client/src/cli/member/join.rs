@@ -45,7 +45,10 @@ pub(super) fn started(context: &Context, node: NodeId, address: &str, way: &WayI
     let told = how_to_start(node, address, way);
     match context.connection.tls.are_none() {
         true => told,
-        false => told + "\nand add --config FILE with the same [tls] section as the running nodes",
+        false => format!(
+            "{told}\nand add --config FILE with the same [tls] section as the running nodes\nor, \
+             with bundles: atelier deploy bundle {address} | ssh root@HOST atelier deploy install"
+        ),
     }
 }
 

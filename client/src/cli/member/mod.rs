@@ -128,7 +128,8 @@ fn check_newcomer(leaves: &Member, comes: Option<&Member>) -> Result<(), Failure
         return Err(Failure::new(Exit::Usage, what)
             .why([format!("member {node} is at {}", leaves.address)])
             .hint("give --by another node's address or a learner's id")
-            .hint("if it lost its data directory, first start it with an empty one and --join"));
+            .hint("if it lost its data directory: atelier deploy bundle URL | ssh root@HOST atelier deploy install")
+            .hint("without bundles, first start it with an empty one and --join"));
     }
     if comes.role == Role::Voter {
         let leaves = leaves.node;

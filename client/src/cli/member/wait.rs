@@ -8,15 +8,27 @@ use tokio::time::{Instant, sleep};
 
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::text::note;
 
 /// Between two looks.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The most entries that a learner lags when it is promoted; the leader asks for no less.
 const BEHIND_MAX: u64 = 1_000;
+/// How long a command waits without saying what for.
+const SILENT_MAX: Duration = Duration::from_secs(5);
 
-/// A bar on a terminal; without one nothing is drawn.
+/// A bar on a terminal. Without one, the message is printed once if the wait becomes long.
 pub(crate) fn bar(total: u64, message: String) -> ProgressBar {
     let bar = ProgressBar::new(total);
+    if bar.is_hidden() {
+        let (waiting, message) = (bar.downgrade(), message.clone());
+        tokio::spawn(async move {
+            sleep(SILENT_MAX).await;
+            if waiting.upgrade().is_some() {
+                note(&message);
+            }
+        });
+    }
     if let Ok(style) = ProgressStyle::with_template("{msg} {wide_bar} {pos}/{len} {elapsed}") {
         bar.set_style(style);
     }

@@ -32,9 +32,13 @@ pub(super) async fn run(context: &Context, args: TokenArgs) -> Result<Exit, Fail
         warnings: warnings.clone(),
     };
     print_secret(context, name, token.expose_secret(), body)?;
+    let service = match new.pool {
+        Some(_) => "",
+        None => "\nor, as a service, pass the token to: atelier deploy install",
+    };
     note(&format!(
         "created key {name} (role worker, expires {}); the token cannot be shown again\n\
-         on each machine that can reach {}, run: atelierd worker TOKEN{flags}",
+         on each machine that can reach {}, run: atelierd worker TOKEN{flags}{service}",
         expiry(&token.key),
         token.addresses.join(" or "),
     ));

@@ -66,7 +66,10 @@ fn initial_members(layout: &Layout) -> String {
     let entry = |(id, address)| format!("  {{ id = {id}, address = {address:?} }},");
     let members: Vec<_> = (1..).zip(layout.voters().map(|it| &it.address)).map(entry).collect();
     let two = if members.len() == 2 { "accept_two_voters = true\n" } else { "" };
-    format!("{two}peers = [\n{}\n]\n", members.join("\n"))
+    let learners = Vec::from_iter(layout.nodes[members.len()..].iter().map(|it| &it.address));
+    let learners =
+        if learners.is_empty() { String::new() } else { format!("learners = {learners:?}\n") };
+    format!("{two}peers = [\n{}\n]\n{learners}", members.join("\n"))
 }
 
 /// Scales the default timing to a longer round trip. `atelier doctor` recommends the same ratios.
@@ -87,7 +90,7 @@ fn timing(round_trip_ms: u64) -> String {
 
 /// Returns where a node listens that is dialled at a host. A name may have addresses of either family,
 /// and the server takes `[::]` for both, also on a machine without IPv6.
-pub(super) fn listener(host: &str) -> &str {
+pub(crate) fn listener(host: &str) -> &str {
     match host.parse() {
         Ok(IpAddr::V4(address)) if address.is_loopback() => host,
         Ok(IpAddr::V6(address)) if address.is_loopback() => "[::1]",
@@ -169,6 +172,7 @@ mod tests {
         let files = files(&format!("{SITES} --manual-failover --round-trip-ms 200")).unwrap();
         assert_eq!(column(&files, "join_through"), ["", "http://n1:7861", "http://n1:7861"]);
         assert_eq!(files[2]["raft"]["election_ms_min"].as_integer(), Some(500));
+        assert_eq!(files[0]["learners"].to_string(), r#"["http://n2:7861", "http://s1:7861"]"#);
     }
 
     #[test]

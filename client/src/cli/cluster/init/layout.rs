@@ -54,7 +54,7 @@ pub(crate) fn site(text: &str) -> Result<Site, String> {
 }
 
 /// Whether a text can name a cluster or a region.
-pub(super) fn is_name(text: &str) -> bool {
+pub(crate) fn is_name(text: &str) -> bool {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '-' || letter == '_';
     (1..=64).contains(&text.len()) && text.chars().all(plain)
 }
@@ -118,14 +118,25 @@ impl Layout {
         if self.voters().count() != 2 || args.accept_two_voters {
             return Ok(());
         }
-        let hint = match args.sites.len() {
-            0 => "use one or three nodes, or add --accept-two-voters",
-            1 => "add a second --site, or leave out --witness",
-            _ => "add --witness URL at a third place, or add --manual-failover",
+        let hints = match (&args.peers[..], args.sites.len()) {
+            ([one, other], _) => vec![
+                "with a third host, such as your proxy's, add --witness URL: failover is then \
+                 automatic and loses nothing"
+                    .to_owned(),
+                format!(
+                    "with only these two, give --site a={one} --site b={other} --manual-failover \
+                     instead: the second is a learner, which you recover if the first is lost"
+                ),
+                "--accept-two-voters keeps this layout".to_owned(),
+            ],
+            (_, 0) => vec!["use one or three nodes, or add --accept-two-voters".to_owned()],
+            (_, 1) => vec!["add a second --site, or leave out --witness".to_owned()],
+            _ => vec!["add --witness URL at a third place, or add --manual-failover".to_owned()],
         };
         let why = "both are needed for a quorum, so the failure of either one stops the cluster";
         Err(Failure::new(Exit::Conflict, "there would be two voters")
             .why([why.to_owned()])
-            .hint(hint))
+            .hints(hints)
+            .hint("the manual has each step, in docs/two-machines.md"))
     }
 }

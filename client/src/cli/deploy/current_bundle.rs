@@ -1,0 +1,269 @@
+//! `atelier deploy bundle`: writes a bundle for a new or an existing member of a running cluster.
+//!
+//! The secrets and the operator's settings come from the directory of `cluster init`. The members, and
+//! the settings on which all nodes must agree, come from the cluster.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use atelier_client::Error;
+use atelier_proto::client::v1::{Member, StatusReply};
+use atelier_proto::metadata::EPHEMERAL_LABEL;
+use futures_util::future::join_all;
+
+use super::args::BundleArgs;
+use super::bundle::Bundle;
+use super::ca::{Ca, host, names_in};
+use super::node_client::NodeClient;
+use super::node_config::NodeConfig;
+use crate::cli::address::Place;
+use crate::cli::cluster::{http_port, listener};
+use crate::cli::connection::context::Context;
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::text::note;
+
+/// Overrides the token of the directory's bundles, after a rotation.
+const TOKEN_VARIABLE: &str = "ATELIER_CLUSTER_TOKEN";
+const REGION_LABEL: &str = "region";
+
+/// What is known of the running cluster.
+#[derive(Default)]
+struct Cluster {
+    /// The permanent members, by id.
+    members: Vec<Member>,
+    /// The keys on which all nodes must agree, with their values in TOML syntax.
+    shared_config: Vec<(String, String)>,
+}
+
+pub(super) async fn run(context: &Context, args: &BundleArgs) -> Result<Exit, Failure> {
+    let (ca, originals) = (Ca::read(&args.directory)?, read_bundles(&args.directory)?);
+    let mut bundle = credentials(&ca, &originals[0], &args.address)?;
+    let token = bundle.settings().text("cluster_token").to_owned();
+
+    let addresses = originals.iter().map(|it| it.settings().address().to_owned());
+    let addresses =
+        addresses.chain(context.connection.endpoints.clone()).chain([args.address.clone()]);
+    let cluster = match ask_cluster(addresses.collect(), &bundle).await? {
+        Some(cluster) => cluster,
+        None => first_layout(&originals, args)?,
+    };
+    let member = select_member(&cluster.members, args)?;
+
+    let was_here = |it: &NodeConfig| member.is_some_and(|member| member.address == it.address());
+    let own = originals.iter().map(Bundle::settings).find(was_here);
+    let mut config = own.unwrap_or_else(|| originals[0].settings());
+    config.set("cluster_token", token);
+    set_address(&mut config, args);
+    set_place(&mut config, &cluster.members, member, args)?;
+    set_shared(&mut config, &cluster.shared_config);
+
+    bundle.config = config.to_string();
+    bundle.moves_from = member.map(|it| it.address.clone()).filter(|it| *it != args.address);
+    context.output.bytes(bundle.encode().as_bytes())?;
+    note(&match member {
+        Some(member) => format!(
+            "this bundle is for member {} at {}: with its data, the node keeps its id; on an empty \
+             disk, a new node takes its place",
+            member.node, args.address
+        ),
+        None => format!("this bundle is for a new member at {}", args.address),
+    });
+    Ok(Exit::Ok)
+}
+
+/// Reads `peer-N.bundle`, for the 64 nodes that `cluster init` can write. The result is not empty.
+fn read_bundles(directory: &Path) -> Result<Vec<Bundle>, Failure> {
+    let read = |path: &Path| {
+        let text = atelier_files::text::read(path).map_err(|error| error.to_string());
+        text.and_then(|text| Ok(Bundle::decode(&text)?)).map_err(|why| {
+            Failure::new(Exit::Usage, format!("cannot read {}: {why}", path.display()))
+        })
+    };
+    let paths = (1..=64).map(|number| directory.join(format!("peer-{number}.bundle")));
+    let bundles: Vec<Bundle> =
+        paths.filter(|it| it.exists()).map(|it| read(&it)).collect::<Result<_, _>>()?;
+    if bundles.is_empty() {
+        return Err(Failure::new(
+            Exit::Usage,
+            format!("{} has no peer-N.bundle", directory.display()),
+        )
+        .hint("set --directory to where `atelier cluster init --secure --bundles` wrote its files")
+        .hint("a cluster without bundles adds a node with `atelierd start --join URL`"));
+    }
+    Ok(bundles)
+}
+
+/// Returns an original bundle with the current token, and a new certificate for an address.
+fn credentials(ca: &Ca, original: &Bundle, address: &str) -> Result<Bundle, Failure> {
+    let host_of = |address: &str| host(&Place::of(address)?.host).ok();
+    let own = host_of(address).ok_or_else(|| {
+        Failure::new(Exit::Usage, format!("a certificate cannot name the host of {address}"))
+    })?;
+
+    // Those of `cluster init --alt-name`.
+    let mut config = original.settings();
+    let mut hosts = names_in(&original.certificate).unwrap_or_default();
+    hosts.retain(|name| Some(name) != host_of(config.address()).as_ref());
+    hosts.push(own);
+    let [certificate, key] = ca.issue("peer", &hosts)?.map(|file| file.text);
+
+    if let Some(token) = std::env::var(TOKEN_VARIABLE).ok().filter(|it| !it.trim().is_empty()) {
+        config.set("cluster_token", token.trim());
+    }
+    let (config, ca) = (config.to_string(), ca.certificate.clone());
+    Ok(Bundle { config, certificate, key, ca, moves_from: None })
+}
+
+/// Asks the nodes with the bundle's own credentials, which shows that those are current. Returns
+/// `None` if no member responds.
+async fn ask_cluster(addresses: Vec<String>, bundle: &Bundle) -> Result<Option<Cluster>, Failure> {
+    let addresses =
+        BTreeSet::from_iter(addresses.iter().map(|it| it.replacen("https:", "http:", 1)));
+    let clients: Vec<NodeClient> =
+        addresses.iter().map(|it| NodeClient::new(it, bundle)).collect::<Result<_, _>>()?;
+    let replies = join_all(clients.iter().map(NodeClient::status)).await;
+
+    let statuses =
+        replies.iter().zip(&clients).filter_map(|(it, client)| Some((it.as_ref().ok()?, client)));
+    let of_members =
+        Vec::from_iter(statuses.filter(|(it, _)| !it.stopped && !it.members.is_empty()));
+    let Some((newest, _)) =
+        of_members.iter().max_by_key(|(it, _)| (it.leader != 0, it.term, it.commit_index))
+    else {
+        let refusal = replies.iter().filter_map(|it| it.as_ref().err()).find(|it| is_refusal(it));
+        return refusal.map_or(Ok(None), |error| Err(outdated(error)));
+    };
+
+    let mut cluster = Cluster { members: newest.members.clone(), ..Cluster::default() };
+    cluster.members.retain(|member| !member.labels.contains_key(EPHEMERAL_LABEL));
+    // A witness lacks the keys of the object storage.
+    let has_storage = |status: &StatusReply| {
+        cluster.members.iter().any(|it| it.node == status.node && !it.witness)
+    };
+    if let Some((_, client)) = of_members.iter().find(|(status, _)| has_storage(status)) {
+        cluster.shared_config = client.greet().await?.shared_config.into_iter().collect();
+    }
+    Ok(Some(cluster))
+}
+
+/// Whether a node runs, but does not share the token or the CA.
+fn is_refusal(error: &Error) -> bool {
+    error.denial().is_some() || format!("{error:?}").to_lowercase().contains("certificate")
+}
+
+fn outdated(error: &Error) -> Failure {
+    Failure::new(Exit::Conflict, "the cluster does not accept this directory's token or CA")
+        .why([error.to_string()])
+        .hint("set --directory to where the latest `atelier cluster init` wrote its files")
+        .hint(format!("if you have rotated the cluster token, set {TOKEN_VARIABLE}"))
+}
+
+/// Stands in for a cluster that is down because its only voter has moved.
+fn first_layout(originals: &[Bundle], args: &BundleArgs) -> Result<Cluster, Failure> {
+    if args.member.is_none() {
+        return Err(Failure::new(Exit::Unavailable, "no member of the cluster responds")
+            .hint("select a running node with --endpoints URL")
+            .hint("if the only voter has moved to this address, add --member ID"));
+    }
+    note("warning: no member responds, so the members are taken from this directory's bundles");
+
+    let member = |bundle: &Bundle| {
+        let config = bundle.settings();
+        let node = config.get("node").and_then(|it| it.as_integer()?.try_into().ok()).unwrap_or(0);
+        let (address, witness) = (config.address().to_owned(), config.is_on("witness"));
+        Member { node, address, witness, ..Member::default() }
+    };
+    Ok(Cluster { members: originals.iter().map(member).collect(), ..Cluster::default() })
+}
+
+/// Returns the member that the bundle is for; `None` for a new one.
+fn select_member<'a>(
+    members: &'a [Member],
+    args: &BundleArgs,
+) -> Result<Option<&'a Member>, Failure> {
+    let there = members.iter().find(|it| Place::of(&it.address) == Place::of(&args.address));
+    let member = match args.member {
+        Some(node) => Some(members.iter().find(|it| it.node == node).ok_or_else(|| {
+            Failure::new(Exit::NotFound, format!("there is no member {node}"))
+                .hint("`atelier member list` lists the members")
+        })?),
+        None => there,
+    };
+
+    let is_for_new = args.region.is_some() || args.promote || args.witness;
+    match there {
+        Some(Member { node, address, .. }) if is_for_new || member != there => {
+            Err(Failure::new(Exit::Conflict, format!("member {node} is at {address}"))
+                .hint("for that member, leave out --member, --region, --promote and --witness")
+                .hint(format!(
+                    "if it has moved too, first write its own bundle with --member {node}"
+                )))
+        }
+        _ => Ok(member),
+    }
+}
+
+fn set_address(config: &mut NodeConfig, args: &BundleArgs) {
+    if config.address() == args.address && args.listen_port.is_none() {
+        return;
+    }
+    let Place { host, port } =
+        Place::of(&args.address).expect("the address was checked when parsed");
+    let (host, port) = (listener(&host), args.listen_port.unwrap_or(port));
+    config.set("listen.grpc", format!("{host}:{port}"));
+    config.set("listen.http", format!("{host}:{}", http_port(port)));
+    config.set("listen.advertise", args.address.as_str());
+}
+
+/// Sets how the node joins, and its role and region.
+fn set_place(
+    config: &mut NodeConfig,
+    members: &[Member],
+    member: Option<&Member>,
+    args: &BundleArgs,
+) -> Result<(), Failure> {
+    let mut others = Vec::from_iter(members.iter().filter(|it| Some(*it) != member));
+    others.sort_by_key(|it| !it.alive);
+    let mut through = Vec::from_iter(others.iter().map(|it| it.address.as_str()));
+    // A sole member has nobody to join through, and must still never found a cluster again.
+    through.extend(others.is_empty().then_some(args.address.as_str()));
+    config.join(&through.join(","), args.promote || args.witness);
+    config.set("rejoin", true);
+    if let Some(member) = member.filter(|it| it.address != args.address) {
+        config.set("replaces", i64::try_from(member.node).unwrap_or_default());
+    }
+
+    if member.map_or(args.witness, |it| it.witness) {
+        config.remove("engine");
+        config.set("engine.enabled", false);
+        config.set("witness", true);
+    }
+
+    let region = member.and_then(|it| it.labels.get(REGION_LABEL)).or(args.region.as_ref());
+    let regions = BTreeSet::from_iter(members.iter().filter_map(|it| it.labels.get(REGION_LABEL)));
+    match region {
+        Some(region) => config.set("region", region.as_str()),
+        None if member.is_none() && !regions.is_empty() => {
+            return Err(Failure::new(Exit::Usage, "a new node needs a region")
+                .hint(format!("add --region NAME; the cluster has {regions:?}")));
+        }
+        None => {}
+    }
+    Ok(())
+}
+
+fn set_shared(config: &mut NodeConfig, shared: &[(String, String)]) {
+    for (key, text) in shared {
+        let is_of_storage = key.starts_with("storage.") || key.starts_with("backup.");
+        let Ok(value) = text.parse::<toml::Value>() else { continue };
+        if value.as_str() == Some("") || (is_of_storage && config.is_on("witness")) {
+            continue;
+        }
+        if key == "storage.url" && config.get(key).is_none() {
+            note(
+                "the bundle names the cluster's object storage; a new machine also needs its credentials",
+            );
+        }
+        config.set(key, value);
+    }
+}

@@ -1,0 +1,111 @@
+//! The changes that `atelier deploy install` makes to its machine: the account, directories and files.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, fchown};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use atelier_files::atomic::{self, Durability};
+
+use super::bundle::DATA_DIRECTORY;
+
+/// The user and the group of both services.
+const USER: &str = "atelier";
+/// Begins the name of a folder in the data directory that holds an earlier node's data.
+const SET_ASIDE: &str = "set-aside-";
+
+/// Returns the services' group. Creates it and their user if necessary, since the tarball does not.
+pub(super) fn service_group() -> anyhow::Result<u32> {
+    let find = || execute("id", &["-g", USER]);
+    let group = find().or_else(|_| {
+        let (home, shell) = (format!("--home-dir={DATA_DIRECTORY}"), "--shell=/usr/sbin/nologin");
+        execute("useradd", &["--system", "--user-group", &home, shell, USER])?;
+        find()
+    })?;
+    group.trim().parse().context("`id -g` did not print a number")
+}
+
+/// Adds the services' user to the group of NVIDIA's device files, unless everybody may use them.
+pub(super) fn allow_gpus() -> anyhow::Result<()> {
+    let Ok(device) = fs::metadata("/dev/nvidiactl") else { return Ok(()) };
+    if device.mode() & 0o006 == 0o006 || device.gid() == 0 {
+        return Ok(());
+    }
+
+    // In a container, the host's group may have no name.
+    let gid = device.gid().to_string();
+    if execute("getent", &["group", &gid]).is_err() {
+        execute("groupadd", &["--gid", &gid, &format!("gpu-{gid}")])?;
+    }
+    execute("usermod", &["--append", "--groups", &gid, USER]).map(drop)
+}
+
+/// Creates a directory that only the services' user can enter, or gives that user an existing one.
+pub(super) fn create_directory(path: &str) -> anyhow::Result<()> {
+    execute("install", &["-d", "-m700", "-o", USER, "-g", USER, "--", path]).map(drop)
+}
+
+/// Writes a file atomically and durably. Only its owner and `group` can ever read it.
+pub(super) fn write(
+    directory: &Path,
+    name: &str,
+    text: &str,
+    group: Option<u32>,
+) -> io::Result<()> {
+    if !directory.try_exists()? {
+        fs::create_dir(directory)?;
+        fs::set_permissions(directory, Permissions::from_mode(0o755))?;
+    }
+
+    let file = atomic::stage(directory, text.as_bytes(), atomic::SECRET)?;
+    if group.is_some() {
+        fchown(file.as_file(), None, group)?;
+        file.as_file().set_permissions(Permissions::from_mode(0o640))?;
+    }
+    atomic::commit(file, &directory.join(name), Durability::Full)
+}
+
+/// Lets a group read a file, if that exists.
+pub(super) fn share(path: &Path, group: u32) -> io::Result<()> {
+    let Ok(found) = path.metadata() else { return Ok(()) };
+    chown(path, None, Some(group))?;
+    fs::set_permissions(path, Permissions::from_mode(found.mode() | 0o040))
+}
+
+pub(super) fn has_data(directory: &Path) -> io::Result<bool> {
+    Ok(directory.try_exists()? && !data_entries(directory)?.is_empty())
+}
+
+/// Moves a node's data into a new folder of its directory, which may be a mount point.
+pub(super) fn set_aside(directory: &Path) -> io::Result<PathBuf> {
+    let folder =
+        directory.join(format!("{SET_ASIDE}{}", time::OffsetDateTime::now_utc().unix_timestamp()));
+    fs::create_dir(&folder)?;
+    for entry in data_entries(directory)? {
+        fs::rename(entry.path(), folder.join(entry.file_name()))?;
+    }
+    Ok(folder)
+}
+
+fn data_entries(directory: &Path) -> io::Result<Vec<fs::DirEntry>> {
+    let mut entries = directory.read_dir()?.collect::<io::Result<Vec<_>>>()?;
+    // A newly formatted disk has `lost+found`.
+    entries.retain(|entry| {
+        let name = entry.file_name();
+        name != "lost+found" && !name.to_string_lossy().starts_with(SET_ASIDE)
+    });
+    Ok(entries)
+}
+
+/// Runs a program, and returns its standard output.
+pub(super) fn execute(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
+    let output = Command::new(program).args(arguments).output();
+    let output = output.with_context(|| format!("cannot run {program}"))?;
+    let [out, error] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    // supervisorctl prints its errors on standard output.
+    let cause = if error.trim().is_empty() { out.trim() } else { error.trim() };
+    ensure!(output.status.success(), "`{program} {}` failed: {cause}", arguments.join(" "));
+    Ok(out.into_owned())
+}
