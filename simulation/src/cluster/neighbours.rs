@@ -8,6 +8,7 @@ use super::chronicle::{Chronicle, Event};
 use super::clients::{self, submission};
 use super::clock::HostClock;
 use super::context::{Context, retry};
+use super::engine::{FAULTY_JOB, has_word};
 use super::features::{Feature, Key, Task};
 use super::fleet::{Fleet, TTL_DEFAULT_S};
 use super::hardware::{Hardware, Setup, address, keep_full};
@@ -208,7 +209,8 @@ impl<'a> Neighbour<'a> {
         };
         let state = retry(finished).await.ok_or("its unfinished jobs do not end")?;
         for job in unfinished.iter().filter_map(|id| state.job(*id)) {
-            let last_error = job.attempts.last().filter(|_| job.phase == Phase::Failed);
+            let is_valid = !has_word(&job.submit.parameters, FAULTY_JOB);
+            let last_error = job.attempts.last().filter(|_| is_valid && job.phase == Phase::Failed);
             if let Some(attempt) = last_error {
                 return Err(format!("job {} fails: {}", job.id(), attempt.error));
             }
