@@ -10,6 +10,7 @@ mod cli;
 mod devices;
 mod download;
 mod engine;
+mod environment_file;
 mod files;
 mod frames;
 mod framing;
@@ -57,6 +58,10 @@ const USAGE: u8 = 2;
 const INTERRUPTED: u8 = 130;
 
 fn main() -> ExitCode {
+    if let Err(error) = environment_file::apply() {
+        return misused(&error);
+    }
+
     let ended = match parse().command {
         Command::Start(arguments) => start(&arguments),
         Command::Worker(arguments) => worker(&arguments),

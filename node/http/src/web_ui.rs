@@ -48,7 +48,8 @@ pub(super) fn router() -> Router<HttpState> {
 async fn page(State(http): State<HttpState>, request: HeaderMap) -> Response {
     let mut response = serve(INDEX);
     // The page may move to another node. Listing the nodes here would show them to any visitor.
-    if !is_proxied(&request) {
+    let has_others = http.gateway.replica.raft_status().addresses.len() > 1;
+    if has_others && !is_proxied(&request) {
         let policy = POLICY.replace("connect-src 'self'", "connect-src *");
         crate::headers::put(response.headers_mut(), "content-security-policy", policy);
     }

@@ -72,10 +72,8 @@ pub struct Config {
     pub ephemeral: bool,
     /// Ask for a vote as soon as this peer has caught up.
     pub promote: bool,
-    /// After joining, take the place of the member that had this node's address.
+    /// Join again whenever the data directory holds no log, and take a member's place if that is noted there.
     pub rejoin: bool,
-    /// With `rejoin`, a member at another address whose place it takes; 0 for none.
-    pub replaces: u64,
     /// Vote and never draw, and lead no longer than needed.
     pub witness: bool,
     /// The node's label `region`, unless it has one; empty for none.
@@ -354,7 +352,6 @@ impl Default for Config {
             ephemeral: false,
             promote: false,
             rejoin: false,
-            replaces: 0,
             witness: false,
             region: String::new(),
             primary_region: String::new(),

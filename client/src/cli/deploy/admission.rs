@@ -51,9 +51,9 @@ pub(super) async fn of_node(
     let pending = loop {
         watch.check()?;
         let status = client.status().await;
-        match status
-            .map_or(Standing::Pending("it has not joined yet".to_owned()), |it| judge(&it, &config))
-        {
+        match status.map_or(Standing::Pending("it has not joined yet".to_owned()), |it| {
+            judge(&it, config.address(), bundle.replaces)
+        }) {
             Standing::Taken(place) => {
                 note(&place);
                 return Ok(Exit::Ok);
@@ -120,7 +120,7 @@ fn local_address(config: &NodeConfig) -> String {
     format!("http://{grpc}")
 }
 
-fn judge(status: &StatusReply, config: &NodeConfig) -> Standing {
+fn judge(status: &StatusReply, address: &str, replaces: Option<u64>) -> Standing {
     if status.stopped {
         return Standing::Refused;
     }
@@ -128,17 +128,16 @@ fn judge(status: &StatusReply, config: &NodeConfig) -> Standing {
     let Some(own) = own.filter(|own| own.alive && status.leader != 0) else {
         return Standing::Pending("it has no contact with a leader".to_owned());
     };
-    if own.address != config.address() {
+    if own.address != address {
         return Standing::Pending(format!("the cluster still has it at {}", own.address));
     }
 
-    let replaces = config.get("replaces").and_then(|it| u64::try_from(it.as_integer()?).ok());
-    let mut earlier = status.members.iter().filter(|it| it.node < own.node && config.is_current());
-    if let Some(earlier) = earlier.find(|it| Some(it.node) == replaces || it.address == own.address)
-    {
-        let node = earlier.node;
+    let is_other_member =
+        |node: &u64| *node != own.node && status.members.iter().any(|it| it.node == *node);
+    if let Some(node) = replaces.filter(is_other_member) {
         return Standing::Pending(format!(
-            "it is member {}, and has not replaced member {node}",
+            "it is member {0}, and has not replaced member {node}; `atelier member replace {node} --by {0}` \
+             says why",
             own.node
         ));
     }

@@ -14,7 +14,7 @@ pub(crate) const CONFIG_DIRECTORY: &str = "/etc/atelier";
 pub(crate) const DATA_DIRECTORY: &str = "/var/lib/atelier";
 
 /// The contents of a node's files. It has no file names, so it cannot choose what is written.
-#[derive(Deserialize, Serialize)]
+#[derive(Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Bundle {
     pub(crate) config: String,
@@ -24,6 +24,12 @@ pub(crate) struct Bundle {
     /// The address that the member had so far, if the configuration has another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) moves_from: Option<String>,
+    /// The member whose place the node takes, if its disk is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) replaces: Option<u64>,
+    /// Whether the other voters had no quorum, so that an empty node could not have joined.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_quorum: bool,
 }
 
 impl Bundle {

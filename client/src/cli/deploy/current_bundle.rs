@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use atelier_client::Error;
+use atelier_health::Voters;
 use atelier_proto::client::v1::{Member, StatusReply};
 use atelier_proto::metadata::EPHEMERAL_LABEL;
 use futures_util::future::join_all;
@@ -31,6 +32,8 @@ const REGION_LABEL: &str = "region";
 struct Cluster {
     /// The permanent members, by id.
     members: Vec<Member>,
+    /// Where members respond that the cluster still has at another address.
+    moved: Vec<String>,
     /// The keys on which all nodes must agree, with their values in TOML syntax.
     shared_config: Vec<(String, String)>,
 }
@@ -54,20 +57,45 @@ pub(super) async fn run(context: &Context, args: &BundleArgs) -> Result<Exit, Fa
     let mut config = own.unwrap_or_else(|| originals[0].settings());
     config.set("cluster_token", token);
     set_address(&mut config, args);
-    set_place(&mut config, &cluster.members, member, args)?;
+    set_place(&mut config, &cluster, member, args)?;
     set_shared(&mut config, &cluster.shared_config);
 
     bundle.config = config.to_string();
     bundle.moves_from = member.map(|it| it.address.clone()).filter(|it| *it != args.address);
+
+    let mut stays = None;
+    if let (Some(member), Some(_)) = (member, &bundle.moves_from) {
+        let status = NodeClient::new(&member.address, &bundle)?.status().await;
+        stays = status.is_ok_and(|it| it.node == member.node && !it.stopped).then_some(member);
+    }
+    bundle.replaces = member.filter(|_| stays.is_none()).map(|member| member.node);
+
+    let others = Vec::from_iter(
+        cluster
+            .members
+            .iter()
+            .map(|it| Member { alive: it.alive && Some(it) != member, ..it.clone() }),
+    );
+    bundle.lacks_quorum = !Voters::of(&others).decides();
+
     context.output.bytes(bundle.encode().as_bytes())?;
-    note(&match member {
-        Some(member) => format!(
-            "this bundle is for member {} at {}: with its data, the node keeps its id; on an empty \
-             disk, a new node takes its place",
-            member.node, args.address
+    note(&match (stays, bundle.replaces) {
+        (Some(Member { node, address, .. }), _) => format!(
+            "warning: member {node} still runs at {address}; this bundle moves it with its data, \
+             but on an empty disk it only adds a learner"
         ),
-        None => format!("this bundle is for a new member at {}", args.address),
+        (None, Some(node)) => format!(
+            "this bundle is for member {node} at {}: with its data, the node keeps its id; on an \
+             empty disk, a new node takes its place",
+            args.address
+        ),
+        (None, None) => format!("this bundle is for a new member at {}", args.address),
     });
+    if bundle.lacks_quorum {
+        note(
+            "the other voters have no quorum, so a node on an empty disk cannot join until they have, or a survivor is recovered",
+        );
+    }
     Ok(Exit::Ok)
 }
 
@@ -111,7 +139,7 @@ fn credentials(ca: &Ca, original: &Bundle, address: &str) -> Result<Bundle, Fail
         config.set("cluster_token", token.trim());
     }
     let (config, ca) = (config.to_string(), ca.certificate.clone());
-    Ok(Bundle { config, certificate, key, ca, moves_from: None })
+    Ok(Bundle { config, certificate, key, ca, ..Bundle::default() })
 }
 
 /// Asks the nodes with the bundle's own credentials, which shows that those are current. Returns
@@ -136,6 +164,19 @@ async fn ask_cluster(addresses: Vec<String>, bundle: &Bundle) -> Result<Option<C
 
     let mut cluster = Cluster { members: newest.members.clone(), ..Cluster::default() };
     cluster.members.retain(|member| !member.labels.contains_key(EPHEMERAL_LABEL));
+    for (address, reply) in addresses.iter().zip(&replies) {
+        let has_moved = |it: &Member| {
+            reply.as_ref().is_ok_and(|status| status.node == it.node && status.leader == 0)
+                && it.address != *address
+        };
+        // A tunnel's end means nothing to a node.
+        let is_remote =
+            Place::of(address).is_some_and(|it| matches!(listener(&it.host), "0.0.0.0" | "[::]"));
+        cluster
+            .moved
+            .extend((is_remote && cluster.members.iter().any(has_moved)).then(|| address.clone()));
+    }
+
     // A witness lacks the keys of the object storage.
     let has_storage = |status: &StatusReply| {
         cluster.members.iter().any(|it| it.node == status.node && !it.witness)
@@ -190,14 +231,25 @@ fn select_member<'a>(
         None => there,
     };
 
-    let is_for_new = args.region.is_some() || args.promote || args.witness;
+    let http_of = |it: &Member| {
+        Place::of(&it.address).map(|place| Place { port: http_port(place.port), ..place })
+    };
+    if let Some(Member { node, address, .. }) =
+        members.iter().find(|it| member.is_none() && http_of(it) == Place::of(&args.address))
+    {
+        return Err(Failure::new(
+            Exit::Usage,
+            format!("{} is the HTTP port of member {node}", args.address),
+        )
+        .hint(format!("give its gRPC address, {address}")));
+    }
+
     match there {
-        Some(Member { node, address, .. }) if is_for_new || member != there => {
+        Some(Member { node, address, .. })
+            if args.region.is_some() || args.promote || args.witness =>
+        {
             Err(Failure::new(Exit::Conflict, format!("member {node} is at {address}"))
-                .hint("for that member, leave out --member, --region, --promote and --witness")
-                .hint(format!(
-                    "if it has moved too, first write its own bundle with --member {node}"
-                )))
+                .hint("for that member, leave out --region, --promote and --witness"))
         }
         _ => Ok(member),
     }
@@ -218,20 +270,18 @@ fn set_address(config: &mut NodeConfig, args: &BundleArgs) {
 /// Sets how the node joins, and its role and region.
 fn set_place(
     config: &mut NodeConfig,
-    members: &[Member],
+    Cluster { members, moved, .. }: &Cluster,
     member: Option<&Member>,
     args: &BundleArgs,
 ) -> Result<(), Failure> {
     let mut others = Vec::from_iter(members.iter().filter(|it| Some(*it) != member));
     others.sort_by_key(|it| !it.alive);
     let mut through = Vec::from_iter(others.iter().map(|it| it.address.as_str()));
+    through.extend(moved.iter().map(String::as_str).filter(|it| *it != args.address));
     // A sole member has nobody to join through, and must still never found a cluster again.
     through.extend(others.is_empty().then_some(args.address.as_str()));
     config.join(&through.join(","), args.promote || args.witness);
     config.set("rejoin", true);
-    if let Some(member) = member.filter(|it| it.address != args.address) {
-        config.set("replaces", i64::try_from(member.node).unwrap_or_default());
-    }
 
     if member.map_or(args.witness, |it| it.witness) {
         config.remove("engine");
@@ -242,7 +292,12 @@ fn set_place(
     let region = member.and_then(|it| it.labels.get(REGION_LABEL)).or(args.region.as_ref());
     let regions = BTreeSet::from_iter(members.iter().filter_map(|it| it.labels.get(REGION_LABEL)));
     match region {
-        Some(region) => config.set("region", region.as_str()),
+        Some(region) => {
+            if !regions.contains(region) {
+                note(&format!("no member is in region {region} yet"));
+            }
+            config.set("region", region.as_str());
+        }
         None if member.is_none() && !regions.is_empty() => {
             return Err(Failure::new(Exit::Usage, "a new node needs a region")
                 .hint(format!("add --region NAME; the cluster has {regions:?}")));
@@ -261,7 +316,7 @@ fn set_shared(config: &mut NodeConfig, shared: &[(String, String)]) {
         }
         if key == "storage.url" && config.get(key).is_none() {
             note(
-                "the bundle names the cluster's object storage; a new machine also needs its credentials",
+                "the bundle names the cluster's object storage; a new machine also needs its credentials, and storage.region if you set that",
             );
         }
         config.set(key, value);

@@ -15,6 +15,10 @@ use super::bundle::DATA_DIRECTORY;
 const USER: &str = "atelier";
 /// Begins the name of a folder in the data directory that holds an earlier node's data.
 const SET_ASIDE: &str = "set-aside-";
+/// What a node keeps of its cluster in its data directory.
+const NODE_ENTRIES: [&str; 5] = ["log", "state", "artifacts", "models", "restore-under-way"];
+/// The file there that names the member whose place the node takes.
+const REPLACES: &str = "replaces";
 
 /// Returns the services' group. Creates it and their user if necessary, since the tarball does not.
 pub(super) fn service_group() -> anyhow::Result<u32> {
@@ -75,28 +79,34 @@ pub(super) fn share(path: &Path, group: u32) -> io::Result<()> {
 }
 
 pub(super) fn has_data(directory: &Path) -> io::Result<bool> {
-    Ok(directory.try_exists()? && !data_entries(directory)?.is_empty())
+    // A newly formatted disk has `lost+found`.
+    let is_data =
+        |name: &str| !["lost+found", REPLACES].contains(&name) && !name.starts_with(SET_ASIDE);
+    Ok(directory.try_exists()?
+        && !directory
+            .read_dir()?
+            .all(|it| it.is_ok_and(|it| !is_data(&it.file_name().to_string_lossy()))))
 }
 
-/// Moves a node's data into a new folder of its directory, which may be a mount point.
+/// Whether a node has run in a directory. It may hold other files too.
+pub(super) fn is_of_a_node(directory: &Path) -> bool {
+    ["log", "state"].iter().all(|name| directory.join(name).is_dir())
+}
+
+/// Moves a node's own files into a new folder of its directory, which may be a mount point.
 pub(super) fn set_aside(directory: &Path) -> io::Result<PathBuf> {
-    let folder =
-        directory.join(format!("{SET_ASIDE}{}", time::OffsetDateTime::now_utc().unix_timestamp()));
+    let now_s = time::OffsetDateTime::now_utc().unix_timestamp();
+    let folder = directory.join(format!("{SET_ASIDE}{now_s}"));
     fs::create_dir(&folder)?;
-    for entry in data_entries(directory)? {
-        fs::rename(entry.path(), folder.join(entry.file_name()))?;
+    for name in NODE_ENTRIES.into_iter().filter(|name| directory.join(name).exists()) {
+        fs::rename(directory.join(name), folder.join(name))?;
     }
     Ok(folder)
 }
 
-fn data_entries(directory: &Path) -> io::Result<Vec<fs::DirEntry>> {
-    let mut entries = directory.read_dir()?.collect::<io::Result<Vec<_>>>()?;
-    // A newly formatted disk has `lost+found`.
-    entries.retain(|entry| {
-        let name = entry.file_name();
-        name != "lost+found" && !name.to_string_lossy().starts_with(SET_ASIDE)
-    });
-    Ok(entries)
+/// Allows the node of a data directory to take a member's place, once.
+pub(super) fn note_replacement(directory: &Path, member: u64) -> anyhow::Result<()> {
+    Ok(write(directory, REPLACES, &format!("{member}\n"), Some(service_group()?))?)
 }
 
 /// Runs a program, and returns its standard output.

@@ -53,7 +53,8 @@ pub(super) async fn run(context: &Context, args: &InstallArgs) -> Result<Exit, F
     let find = || Managed::find(service.program, args.supervisor.as_deref());
     let managed = (!args.no_start).then(find).transpose()?;
 
-    if let Some(managed) = managed.as_ref().filter(|_| args.fresh || !missing.is_empty()) {
+    let is_current = service.bundle.as_ref().is_some_and(|it| it.settings().is_current());
+    if let Some(managed) = managed.as_ref().filter(|_| is_current || !missing.is_empty()) {
         managed.stop()?;
     }
     service.write_files(
@@ -62,23 +63,24 @@ pub(super) async fn run(context: &Context, args: &InstallArgs) -> Result<Exit, F
         managed.as_ref().is_some_and(Managed::is_supervisor),
     )?;
     if let Some(bundle) = &service.bundle {
-        prepare_data(&bundle.settings(), args.fresh)?;
+        prepare_data(bundle, args.fresh)?;
     }
 
     let Some(managed) = managed else { return Ok(Exit::Ok) };
     managed.start()?;
     let Some(bundle) = &service.bundle else { return admission::of_worker(&managed).await };
-    let must_join = service.rejoins || (bundle.settings().is_current() && !args.renew);
+    let must_join = service.rejoins || (is_current && !args.renew);
     admission::of_node(context, &managed, bundle, must_join).await
 }
 
-fn prepare_data(config: &NodeConfig, is_fresh: bool) -> anyhow::Result<()> {
+fn prepare_data(bundle: &Bundle, is_fresh: bool) -> anyhow::Result<()> {
+    let config = bundle.settings();
     let data = config.text("data");
-    if is_fresh && has_data(Path::new(data))? {
+    if is_fresh && host::is_of_a_node(Path::new(data)) {
         let folder =
             host::set_aside(Path::new(data)).with_context(|| format!("cannot empty {data}"))?;
         note(&format!(
-            "moved the node's data to {}; delete it when the cluster is whole",
+            "moved the node's data to {}; delete it once `atelier doctor` misses no copies",
             folder.display()
         ));
     }
@@ -87,7 +89,7 @@ fn prepare_data(config: &NodeConfig, is_fresh: bool) -> anyhow::Result<()> {
         host::create_directory(data)?;
         note(&config.first_start());
     }
-    Ok(())
+    bundle.replaces.map_or(Ok(()), |member| host::note_replacement(Path::new(data), member))
 }
 
 impl Input {
@@ -163,6 +165,11 @@ impl Service {
                 "--fresh needs a current bundle; nothing was changed",
             )
             .hint("write one with `atelier deploy bundle URL`"));
+        }
+        if args.fresh && bundle.lacks_quorum {
+            let what = "the other voters have no quorum, so an empty node cannot join; nothing was changed";
+            return Err(Failure::new(Exit::Conflict, what)
+                .hint("start them, or run `atelier cluster recover` on a survivor; then write the bundle again"));
         }
         if let Some(through) = &args.join {
             config.join(through, args.promote);
@@ -242,12 +249,14 @@ impl Service {
                 Err(error) => return Err(unreadable(&path, error)),
             }
             // Purging the package deletes only `peer.toml`. The key shows whose data is left.
-            let owns_data = (missing.is_empty() || self.is_renewal) && !self.rejoins;
+            let is_its_place = data == Path::new(DATA_DIRECTORY) || host::is_of_a_node(data);
+            let owns_data =
+                (missing.is_empty() || (self.is_renewal && is_its_place)) && !self.rejoins;
             if *name == CONFIG
                 && !owns_data
                 && has_data(data).map_err(|error| unreadable(data, error))?
             {
-                return Err(conflict(data, "holds the data of an earlier node"));
+                return Err(conflict(data, "holds other files, or the data of an earlier node"));
             }
             missing.push((*name, text.as_str()));
         }
@@ -310,7 +319,7 @@ fn check_same_node(
 
     let is_same_address = address == new.address() || bundle.moves_from.as_deref() == Some(address);
     // A node without data is no member's, whatever it was.
-    let is_empty = args.fresh || has_data(Path::new(installed.text("data"))).is_ok_and(|has| !has);
+    let is_empty = has_data(Path::new(installed.text("data"))).is_ok_and(|has| !has);
     if cluster != new.text("cluster") || !(is_same_address || (is_empty && new.is_current())) {
         return Err(conflict(format!("is for another node, {address} of cluster {cluster}"))
             .hint("if that node has moved, write its bundle with `atelier deploy bundle URL --member ID`")
@@ -336,7 +345,7 @@ mod tests {
         let (ca, [root, _]) = Ca::generate().unwrap();
         let [certificate, key] = ca.issue("peer-1", &[]).unwrap().map(|file| file.text);
         let config = format!("node = 1\ndata = {DATA_DIRECTORY:?}\ncluster_token = 'hidden'\n");
-        Bundle { config, certificate, key, ca: root.text, moves_from: None }.encode()
+        Bundle { config, certificate, key, ca: root.text, ..Bundle::default() }.encode()
     }
 
     fn service(bundle: &str, join: Option<&str>) -> Service {
@@ -382,14 +391,16 @@ mod tests {
             )
         };
         write(config.path(), CONFIG, &(settings("studio", "a") + "log = 'debug'"), None).unwrap();
-        std::fs::create_dir(data.path().join("log")).unwrap();
+        for name in ["log", "state"] {
+            std::fs::create_dir(data.path().join(name)).unwrap();
+        }
+        let fresh = InstallArgs { fresh: true, ..InstallArgs::default() };
         let install = |cluster, host, moves_from: Option<&str>| {
             let (config_text, moves_from) =
                 (settings(cluster, host) + "rejoin = true", moves_from.map(str::to_owned));
             let bundle =
                 Bundle { config: config_text, moves_from, ..Bundle::decode(&bundle()).unwrap() };
-            let service =
-                Service::new(Input::Node(bundle), &InstallArgs::default(), config.path())?;
+            let service = Service::new(Input::Node(bundle), &fresh, config.path())?;
             service.missing(config.path(), data.path()).map(|files| files[4].1.to_owned())
         };
 
@@ -399,6 +410,18 @@ mod tests {
         for refused in [install("studio", "b", None), install("other", "a", None)] {
             assert!(refused.unwrap_err().what.contains("another node"));
         }
+    }
+
+    #[test]
+    fn only_a_nodes_own_files_are_set_aside() {
+        let data = tempfile::tempdir().unwrap();
+        for name in ["log", "state", "photos"] {
+            std::fs::create_dir(data.path().join(name)).unwrap();
+        }
+
+        let folder = host::set_aside(data.path()).unwrap();
+        assert!(host::is_of_a_node(&folder) && !host::is_of_a_node(data.path()));
+        assert!(data.path().join("photos").exists());
     }
 
     #[test]

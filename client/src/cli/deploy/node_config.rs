@@ -10,7 +10,7 @@ use crate::cli::address::Place;
 /// The keys with which a node founds a cluster.
 const FOUNDING: [&str; 4] = ["node", "peers", "learners", "accept_two_voters"];
 /// The keys with which it joins one.
-const JOINING: [&str; 5] = ["join", "join_through", "promote", "rejoin", "replaces"];
+const JOINING: [&str; 4] = ["join", "join_through", "promote", "rejoin"];
 const CREDENTIALS: [&str; 6] = [
     "cluster_token",
     "cluster_token_secondary",

@@ -3,7 +3,7 @@
 use super::Members;
 use crate::error::{behind_for_clients, unavailable};
 use crate::messages::errors;
-use crate::{CATCH_UP_MAX, RequestContext, convert};
+use crate::{CATCH_UP_MAX, OPINIONS_MAX, RequestContext, convert};
 use atelier_ports::RaftStatus;
 use atelier_ports::members::Change;
 use atelier_proto::client::v1 as wire;
@@ -103,14 +103,22 @@ impl Members {
         self.requests.measured(context, rpc::REPLACE_MEMBER, operation).await
     }
 
-    /// Replaces a member with this node, as `ReplaceMember` does.
-    pub async fn take_place_of(&self, member: NodeId) -> Result<(), Status> {
-        let comes = self.replica.raft_status().node.0;
+    /// Replaces a member with this node, as `ReplaceMember` does. Returns false, and changes nothing,
+    /// if that member is alive at another address.
+    pub async fn take_place_of_lost(&self, member: NodeId) -> Result<bool, Status> {
+        let RaftStatus { node, addresses, .. } = self.replica.raft_status();
+        let opinions = self.replica.leader.opinions(OPINIONS_MAX).await?;
+        let is_alive = opinions.get(&member).is_some_and(|it| it.alive);
+        if is_alive && addresses.get(&member) != addresses.get(&node) {
+            return Ok(false);
+        }
+
+        let comes = node.0;
         let (who, why) = (format!("node {comes}"), "node configuration".to_owned());
         let author = Some(wire::Author { who, why, at_ms: 0 });
         let request =
             wire::ReplaceMemberRequest { node: member.0, comes, author, ..Default::default() };
-        self.replace_member(&RequestContext::new(Default::default()), request).await.map(drop)
+        self.replace_member(&RequestContext::new(Default::default()), request).await.map(|_| true)
     }
 
     /// Gives a replacement the labels of the member that it replaces, where it has none of its own.

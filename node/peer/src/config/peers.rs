@@ -17,9 +17,6 @@ impl Config {
                 "nothing".to_owned(),
             );
         }
-        if self.replaces != 0 && !self.rejoin {
-            fault("rejoin", "true, because replaces is set", "false".to_owned());
-        }
         if self.peers.is_empty() {
             return;
         }

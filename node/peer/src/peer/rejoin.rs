@@ -1,13 +1,18 @@
-//! Lets a node that has joined with an empty disk take the place of the member that it succeeds.
+//! Lets a node that has joined with an empty disk take the place of a lost member.
+//!
+//! `atelier deploy install` allows that once, with a file in the data directory. A key in the
+//! configuration would outlast its purpose, and replace a member whose disk is only not mounted.
 
 use super::{Shared, Stage};
-use crate::config::Config;
 use atelier_api::Gateway;
-use atelier_ports::{Log, RaftStatus};
+use atelier_ports::{Log, tasks};
+use atelier_raft::RaftNode;
 use atelier_state::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Holds the id of the lost member.
+const FILE: &str = "replaces";
 /// Between two tries. The first ones fail while the node catches up, or data is being copied.
 const RETRY: Duration = Duration::from_secs(1);
 /// The tries between two warnings.
@@ -19,31 +24,48 @@ impl Shared {
             return;
         }
 
-        let (config, mut status) = (self.config.clone(), self.raft.status());
+        let (path, raft) = (self.config.data.join(FILE), self.raft.clone());
         self.tasks.spawn_loop(Stage::Loops, "rejoin", async move {
-            let is_here =
-                |it: &RaftStatus| it.addresses.get(&it.node) == Some(&config.advertised());
-            drop(status.wait_for(is_here).await);
-
-            for round in 1.. {
-                let Some(member) = predecessor(&config, &status.borrow()) else { break };
-                if let Err(refusal) = gateway.members.take_place_of(member).await
-                    && round % WARN_EVERY == 0
-                {
-                    let reason = refusal.message();
-                    tracing::warn!(%member, reason, "this node has not replaced the member yet");
-                }
-                gateway.clock().sleep(RETRY).await;
+            let file = path.clone();
+            let read =
+                tasks::blocking(move || std::fs::read_to_string(file).ok()?.trim().parse().ok());
+            if let Ok(Some(member)) = read.await {
+                replace(NodeId(member), &raft, &gateway).await;
+                drop(tasks::blocking(move || std::fs::remove_file(path)).await);
             }
             std::future::pending().await
         });
     }
 }
 
-/// Returns the earlier member whose place this node has yet to take.
-pub(super) fn predecessor(config: &Config, status: &RaftStatus) -> Option<NodeId> {
-    let own = config.advertised();
-    let mut earlier = status.addresses.range(..status.node).filter(|_| config.rejoin);
-    let found = earlier.find(|(node, address)| node.0 == config.replaces || **address == own);
-    found.map(|(node, _)| *node)
+/// Returns when the member is replaced, or need not be.
+async fn replace(member: NodeId, raft: &RaftNode, gateway: &Gateway) {
+    let mut status = raft.status();
+    drop(status.wait_for(|status| status.addresses.contains_key(&status.node)).await);
+
+    for round in 1.. {
+        let status = status.borrow().clone();
+        let is_half_done = raft.unfinished_vote_move() == Some((member, status.node));
+        // Then this disk is that of another voter, and the bundle was for the wrong member.
+        let both_vote = status.voters.contains(&member) && status.voters.contains(&status.node);
+        if member >= status.node
+            || !status.addresses.contains_key(&member)
+            || (both_vote && !is_half_done)
+        {
+            return;
+        }
+
+        match gateway.members.take_place_of_lost(member).await {
+            Ok(true) => return,
+            Ok(false) => {
+                return tracing::warn!(%member, "the member is alive, so this node does not replace it");
+            }
+            Err(refusal) if round % WARN_EVERY == 0 => {
+                let reason = refusal.message();
+                tracing::warn!(%member, reason, "this node has not replaced the member yet");
+            }
+            Err(_) => {}
+        }
+        gateway.clock().sleep(RETRY).await;
+    }
 }

@@ -1,7 +1,6 @@
 //! A member's periodic checks: a learner requests promotion, and a removed node stops.
 
 use super::bootstrap::{goes_on, greet, others_of, remember};
-use super::rejoin::predecessor;
 use super::{Shared, Stage};
 use crate::config::Config;
 use atelier_api::Leader as WayToLeader;
@@ -91,10 +90,6 @@ impl Standing {
         let status = self.raft.status().borrow().clone();
         if status.has_voted || !status.learners.contains(&status.node) {
             return status.has_voted;
-        }
-        // It gets the role of the member that it replaces.
-        if predecessor(&self.config, &status).is_some() {
-            return true;
         }
         // Of two voters both are needed, so two are worse than one.
         if status.voters.len() < 2 && !self.another_wants_a_vote(&status).await {

@@ -36,6 +36,9 @@ fn install_current_bundle(cluster: &Production, node: u64, arguments: &[&str]) {
     for (key, ending) in [("config", "toml"), ("certificate", "pem"), ("key", "key")] {
         cluster.write(&name(ending), bundle[key].as_str().unwrap());
     }
+    if let Some(member) = bundle.get("replaces") {
+        cluster.write(&format!("atelier-data-{node}/replaces"), member.to_string());
+    }
 }
 
 /// Waits until exactly these addresses are those of live voters, and returns their ids.
@@ -78,11 +81,39 @@ fn a_current_bundle_replaces_an_emptied_node_and_moves_another() {
     assert!(ids[0] > WITNESS && ids[1..] == [STANDBY, WITNESS], "{ids:?}");
 
     addresses[1] = new_address();
-    install_current_bundle(&cluster, STANDBY, &[&addresses[1], "--member", "2"]);
     cluster.stop(STANDBY);
+    install_current_bundle(&cluster, STANDBY, &[&addresses[1], "--member", "2"]);
     cluster.start_with_model(STANDBY);
     assert_eq!(until_voters(&cluster, WITNESS, &addresses), ids);
     assert_eq!(cluster.image(PRIMARY, &job), image);
+}
+
+#[test]
+fn a_bundle_replaces_neither_a_live_member_nor_one_whose_disk_is_missing_later() {
+    let Some(mut cluster) = Production::start_voters() else { return };
+    let (data, unmounted) = (cluster.path("atelier-data-2"), cluster.path("unmounted"));
+    let is_used_up = || (!data.join("replaces").exists()).then_some(());
+    install_current_bundle(&cluster, STANDBY, &[&address(&cluster, STANDBY)]);
+    cluster.stop(STANDBY);
+    cluster.start_with_model(STANDBY);
+    eventually("a renewal uses the permission up", is_used_up);
+
+    // An empty disk, with a bundle for the wrong member.
+    cluster.stop(STANDBY);
+    fs::rename(&data, &unmounted).unwrap();
+    fs::create_dir(&data).unwrap();
+    fs::write(data.join("replaces"), "1").unwrap();
+    cluster.start_with_model(STANDBY);
+    eventually("the newcomer gives up", is_used_up);
+
+    cluster.stop(STANDBY);
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&unmounted, &data).unwrap();
+    cluster.start_with_model(STANDBY);
+    cluster.until_ready(STANDBY);
+    let members = cluster.get(STANDBY, "/api/v1/cluster")["members"].clone();
+    let voters = members.as_array().unwrap().iter().filter(|it| it["role"] == "voter");
+    assert_eq!(Vec::from_iter(voters.map(|it| &it["node"])), [1, 2, 3]);
 }
 
 #[test]

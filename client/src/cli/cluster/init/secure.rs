@@ -75,7 +75,7 @@ impl Credentials {
             let position = find(&self.files, &format!("peer-{number}.{extension}"));
             self.files.remove(position).text
         });
-        let bundle = Bundle { config, certificate, key, ca, moves_from: None };
+        let bundle = Bundle { config, certificate, key, ca, ..Bundle::default() };
         NewFile::secret(&format!("peer-{number}.bundle"), bundle.encode())
     }
 

@@ -98,15 +98,8 @@ pub(super) const FIELDS: &[Field] = &[
     switch!(
         "rejoin",
         rejoin,
-        "After joining with an empty data directory, take the place of the member that had this\n\
-         address, as `atelier member replace` does. `atelier deploy bundle` sets it."
-    ),
-    number!(
-        "replaces",
-        0..=18_446_744_073_709_551_615_u64,
-        "",
-        replaces,
-        "With rejoin, the id of a member at another address whose place this node takes; 0 for none."
+        "Join through join_through whenever the data directory holds no log. If its file `replaces`\n\
+         names a lost member, take that one's place, once. `atelier deploy install` sets both."
     ),
     list!(
         "learners",
