@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use atelier_engine::port::{EngineInfo, EngineStep, ImageDefaults, Output, StageTimes};
 use atelier_engine::process::{DrawFailure, EngineServer, Order, OrderError, Teller, Told};
 use atelier_peer::config::{Config, Sources};
-use atelier_peer::peer::{Instruments, Place, Signals, claim_directory, run};
+use atelier_peer::peer::{self, Instruments, Place, Signals, WorkerSetup, claim_directory};
 use rustix::process::{Signal, set_parent_process_death_signal};
 
 /// The engine time of every job.
@@ -41,7 +41,10 @@ pub(crate) fn run_worker(config: String) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         let signals = Signals::install().expect("signal handlers");
-        run(config, signals, places, Instruments::default()).await.expect("it leaves in order");
+        let (setup, instruments) = (WorkerSetup::default(), Instruments::default());
+        peer::run_worker(config, setup, signals, places, instruments)
+            .await
+            .expect("it leaves in order");
     });
     runtime.shutdown_background();
 }

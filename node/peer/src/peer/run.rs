@@ -181,7 +181,7 @@ mod tests {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         (config.listen.http, config.listen.grpc) = (any, any);
         let signals = Signals::install().expect("signals");
-        crate::peer::run(config, signals, Vec::new(), Instruments::default())
+        run_node(config, signals, Vec::new(), Instruments::default())
             .await
             .expect("it leaves well");
     }
