@@ -9,7 +9,7 @@ use atelier_engine::text_to_image::loras_of;
 use atelier_state::blame::Cause;
 use atelier_state::fleet::FleetChange;
 use atelier_state::registry::{Registry, RegistryChange, RolloutPhase, RolloutStep};
-use atelier_state::{Command, Fail, Job, JobId, NodeId, Phase, Reply, State, features};
+use atelier_state::{Assign, Command, Fail, Job, JobId, NodeId, Phase, Reply, State, features};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Feeds the log to the checker of versions, and counts what the coverage report lists.
@@ -39,17 +39,14 @@ impl Served {
             (Command::Assign(assign), Reply::Assigned { .. })
                 if before.job(assign.job).is_some_and(|job| job.submit.queue.is_none()) =>
             {
-                let leased = self.checker.leased(names.number(assign.job), assign.node.0, now);
-                let is_candidate = leased.map_err(|detail| ("versions", detail))?;
-                let checked = self.check_share(is_candidate, before);
-                // A canary also gets the jobs that are too large for the other workers.
-                if !before.nodes().any(|(node, _)| before.is_declined(assign.job, node)) {
-                    checked.map_err(|detail| ("share", detail))?;
-                }
-                self.count("a candidate gets a lease", is_candidate);
-                let is_early =
-                    after.job(assign.job).is_some_and(|it| after.is_leased_in_advance(it));
-                self.count("a job is leased in advance", is_early);
+                self.see_lease(names, assign, (before, after))?;
+            }
+            // The leader divides a batch of leases before it knows which will be refused, as that
+            // of a job that was just cancelled is. The canary's part of the batch stays valid.
+            (Command::Assign(assign), Reply::Refused(_))
+                if before.stable_workers().any(|node| node == assign.node) =>
+            {
+                self.check_share(false, before).map_err(|detail| ("share", detail))?;
             }
             (
                 Command::TooLarge(fail, _) | Command::EndAttempt(fail, Cause::Capacity),
@@ -94,6 +91,26 @@ impl Served {
         self.count_fleet((command, reply), (before, after));
         self.count_rollout(before.registry(), after.registry());
         Ok(is_forgiven)
+    }
+
+    fn see_lease(
+        &mut self,
+        names: &Names,
+        assign: &Assign,
+        (before, after): (&State, &State),
+    ) -> Result<(), Broken> {
+        let now = in_service(before.registry());
+        let leased = self.checker.leased(names.number(assign.job), assign.node.0, now);
+        let is_candidate = leased.map_err(|detail| ("versions", detail))?;
+        let checked = self.check_share(is_candidate, before);
+        // A canary also gets the jobs that are too large for the other workers.
+        if !before.nodes().any(|(node, _)| before.is_declined(assign.job, node)) {
+            checked.map_err(|detail| ("share", detail))?;
+        }
+        self.count("a candidate gets a lease", is_candidate);
+        let is_early = after.job(assign.job).is_some_and(|it| after.is_leased_in_advance(it));
+        self.count("a job is leased in advance", is_early);
+        Ok(())
     }
 
     fn check_share(&mut self, is_candidate: bool, state: &State) -> Result<(), String> {
