@@ -63,23 +63,17 @@ pub(super) async fn run(context: &Context, args: &BundleArgs) -> Result<Exit, Fa
     bundle.config = config.to_string();
     bundle.moves_from = member.map(|it| it.address.clone()).filter(|it| *it != args.address);
 
-    let mut stays = None;
-    if let (Some(member), Some(_)) = (member, &bundle.moves_from) {
+    let mut still_running = None;
+    if let Some(member) = member.filter(|_| bundle.moves_from.is_some()) {
         let status = NodeClient::new(&member.address, &bundle)?.status().await;
-        stays = status.is_ok_and(|it| it.node == member.node && !it.stopped).then_some(member);
+        let responds = status.is_ok_and(|it| it.node == member.node && !it.stopped);
+        still_running = responds.then_some(member);
     }
-    bundle.replaces = member.filter(|_| stays.is_none()).map(|member| member.node);
-
-    let others = Vec::from_iter(
-        cluster
-            .members
-            .iter()
-            .map(|it| Member { alive: it.alive && Some(it) != member, ..it.clone() }),
-    );
-    bundle.lacks_quorum = !Voters::of(&others).decides();
+    bundle.replaces = member.filter(|_| still_running.is_none()).map(|member| member.node);
+    bundle.lacks_quorum = !has_quorum_without(&cluster.members, member);
 
     context.output.bytes(bundle.encode().as_bytes())?;
-    note(&match (stays, bundle.replaces) {
+    note(&match (still_running, bundle.replaces) {
         (Some(Member { node, address, .. }), _) => format!(
             "warning: member {node} still runs at {address}; this bundle moves it with its data, \
              but on an empty disk it only adds a learner"
@@ -97,6 +91,14 @@ pub(super) async fn run(context: &Context, args: &BundleArgs) -> Result<Exit, Fa
         );
     }
     Ok(Exit::Ok)
+}
+
+fn has_quorum_without(members: &[Member], absent: Option<&Member>) -> bool {
+    let mut members = members.to_vec();
+    for member in members.iter_mut().filter(|it| Some(&**it) == absent) {
+        member.alive = false;
+    }
+    Voters::of(&members).decides()
 }
 
 /// Reads `peer-N.bundle`, for the 64 nodes that `cluster init` can write. The result is not empty.

@@ -79,13 +79,19 @@ pub(super) fn share(path: &Path, group: u32) -> io::Result<()> {
 }
 
 pub(super) fn has_data(directory: &Path) -> io::Result<bool> {
-    // A newly formatted disk has `lost+found`.
-    let is_data =
-        |name: &str| !["lost+found", REPLACES].contains(&name) && !name.starts_with(SET_ASIDE);
-    Ok(directory.try_exists()?
-        && !directory
-            .read_dir()?
-            .all(|it| it.is_ok_and(|it| !is_data(&it.file_name().to_string_lossy()))))
+    if !directory.try_exists()? {
+        return Ok(false);
+    }
+
+    for entry in directory.read_dir()? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        // A newly formatted disk has `lost+found`.
+        let is_ignored = name == "lost+found" || name == REPLACES || name.starts_with(SET_ASIDE);
+        if !is_ignored {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether a node has run in a directory. It may hold other files too.

@@ -144,10 +144,9 @@ impl Managed {
         let running =
             |pid: &str| pid.parse().map_or(Process::Starting, |pid| Process::Running { pid });
         if self.is_supervisor() {
-            return match Vec::from_iter(
-                self.supervisor_status().split([' ', ',']).filter(|it| !it.is_empty()),
-            )[..]
-            {
+            let status = self.supervisor_status();
+            let words = Vec::from_iter(status.split([' ', ',']).filter(|word| !word.is_empty()));
+            return match words[..] {
                 [_, "RUNNING", "pid", pid, ..] => running(pid),
                 [_, "EXITED" | "BACKOFF" | "FATAL", ..] => Process::Exited,
                 _ => Process::Starting,
@@ -157,10 +156,8 @@ impl Managed {
         let show = |property| {
             execute("systemctl", &["show", "--value", "-p", property, self.program.name])
         };
-        match (
-            show("SubState").unwrap_or_default().trim(),
-            show("MainPID").unwrap_or_default().trim(),
-        ) {
+        let [state, pid] = ["SubState", "MainPID"].map(|it| show(it).unwrap_or_default());
+        match (state.trim(), pid.trim()) {
             ("failed" | "auto-restart", _) => Process::Exited,
             (_, "0") => Process::Starting,
             (_, pid) => running(pid),

@@ -48,10 +48,9 @@ async fn replace(member: NodeId, raft: &RaftNode, gateway: &Gateway) {
         let is_half_done = raft.unfinished_vote_move() == Some((member, status.node));
         // Then this disk is that of another voter, and the bundle was for the wrong member.
         let both_vote = status.voters.contains(&member) && status.voters.contains(&status.node);
-        if member >= status.node
-            || !status.addresses.contains_key(&member)
-            || (both_vote && !is_half_done)
-        {
+        // A replacement joins later, and so has a higher id. A renewed node finds its own here.
+        let is_older = member < status.node;
+        if !is_older || !status.addresses.contains_key(&member) || (both_vote && !is_half_done) {
             return;
         }
 

@@ -3,7 +3,7 @@
 use crate::harness::{Cluster, PATIENCE, calm, submit};
 use atelier_ports::Log;
 use atelier_state::NodeId;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Announces the addresses of some nodes until each has its own in its membership.
 async fn announce(cluster: &Cluster, moved: &[u64]) {
@@ -11,14 +11,15 @@ async fn announce(cluster: &Cluster, moved: &[u64]) {
         cluster.node(*id).status().borrow().addresses.get(&NodeId(*id))
             == Some(&cluster.address(*id))
     };
-    let start = Instant::now();
-    while !moved.iter().all(is_recorded) {
-        assert!(start.elapsed() < PATIENCE, "the addresses are not recorded");
-        for id in moved {
-            cluster.node(*id).announce_address(&[]).await;
+    let announcements = async {
+        while !moved.iter().all(is_recorded) {
+            for id in moved {
+                cluster.node(*id).announce_address(&[]).await;
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    };
+    tokio::time::timeout(PATIENCE, announcements).await.expect("the addresses are recorded");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

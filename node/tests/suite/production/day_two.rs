@@ -104,7 +104,7 @@ fn a_bundle_replaces_neither_a_live_member_nor_one_whose_disk_is_missing_later()
     fs::create_dir(&data).unwrap();
     fs::write(data.join("replaces"), "1").unwrap();
     cluster.start_with_model(STANDBY);
-    eventually("the newcomer gives up", is_used_up);
+    eventually("the new member abandons the replacement", is_used_up);
 
     cluster.stop(STANDBY);
     fs::remove_dir_all(&data).unwrap();
