@@ -5,6 +5,8 @@ Two flags steer them, so that one workflow can behave differently on two servers
 its name in the `input` folder is not empty, so an upload can set or clear it.
 """
 
+import io
+import itertools
 import os
 import time
 from pathlib import Path
@@ -24,6 +26,10 @@ Json = dict[str, Any]
 def is_set(flag: str) -> bool:
     file = Path(folder_paths.get_input_directory(), flag)
     return file.exists() and file.stat().st_size > 0
+
+
+def to_pillow(images: Any) -> list[Image.Image]:
+    return [Image.fromarray(it) for it in (images * 255).clamp(0, 255).byte().cpu().numpy()]
 
 
 class Node:
@@ -114,22 +120,81 @@ class TestLoadModel(Node):
 
 
 class TestSaveVideo(Node):
-    """Saves `size` bytes that begin as an MP4 does, and reports them as `SaveVideo` does."""
+    """Saves `size` bytes that begin as an MP4 does, and reports them as `SaveVideo` does.
+
+    Each further MiB begins with its offset, so that a misplaced piece shows. The file is sparse.
+    """
 
     OUTPUT_NODE = True
     RETURN_TYPES = ()
     INPUTS: ClassVar[Json] = {
         "filename_prefix": ("STRING",),
-        "size": ("INT", {"min": 24, "max": 1 << 30}),
+        "size": ("INT", {"min": 24, "max": 1 << 31}),
     }
 
     def run(self, images: Any, filename_prefix: str, size: int) -> Json:
         root = folder_paths.get_output_directory()
         folder, stem, count, subfolder, _ = folder_paths.get_save_image_path(filename_prefix, root)
         name = f"{stem}_{count:05}_.mp4"
-        Path(folder, name).write_bytes(b"\0\0\0\x18ftypisom\0\0\2\0isommp41".ljust(size, b"\0"))
+        with Path(folder, name).open("wb") as video:
+            video.write(b"\0\0\0\x18ftypisom\0\0\2\0isommp41")
+            for offset in range(1 << 20, size, 1 << 20):
+                video.seek(offset)
+                video.write(offset.to_bytes(8, "big"))
+            video.truncate(size)
         file = {"filename": name, "subfolder": subfolder, "type": "output"}
         return {"ui": {"images": [file], "animated": [True]}}
+
+
+class TestSaveWithoutFolders(Node):
+    """Succeeds without a file if its prefix names a missing folder, as WAS Node Suite's saver."""
+
+    OUTPUT_NODE = True
+    RETURN_TYPES = ()
+    INPUTS: ClassVar[Json] = {"filename_prefix": ("STRING",)}
+
+    def run(self, images: Any, filename_prefix: str) -> Json:
+        subfolder, _, stem = filename_prefix.rpartition("/")
+        folder = Path(folder_paths.get_output_directory(), subfolder)
+        names = (f"{stem}_{number:04}.png" for number in itertools.count(1))
+        free = (name for name in names if not (folder / name).exists())
+        files = []
+        for image, name in zip(to_pillow(images) if folder.is_dir() else [], free):
+            image.save(folder / name)
+            files.append({"filename": name, "subfolder": subfolder, "type": "output"})
+        return {"ui": {"images": files}}
+
+
+class SaveImageWebsocket(Node):
+    """Sends each image as a PNG preview. `--base-directory` hides ComfyUI's node of this name."""
+
+    OUTPUT_NODE = True
+    RETURN_TYPES = ()
+    IS_CHANGED = TestFail.IS_CHANGED
+
+    def run(self, images: Any) -> Json:
+        progress = comfy.utils.ProgressBar(len(images))
+        for index, image in enumerate(to_pillow(images)):
+            progress.update_absolute(index, preview=("PNG", image, None))
+        return {}
+
+
+class TestSendWithMarker(Node):
+    """Sends each image after a `progress` event without a prompt id, as SwarmUI's save node."""
+
+    OUTPUT_NODE = True
+    RETURN_TYPES = ()
+    IS_CHANGED = TestFail.IS_CHANGED
+
+    def run(self, images: Any) -> Json:
+        instance = server.PromptServer.instance
+        for image in to_pillow(images):
+            png = io.BytesIO()
+            image.save(png, "PNG")
+            instance.send_sync("progress", {"value": 12345, "max": 12345}, instance.client_id)
+            # The event type 1 is an image, and its format 2 is PNG.
+            instance.send_sync(1, b"\0\0\0\2" + png.getvalue(), instance.client_id)
+        return {}
 
 
 NODE_CLASS_MAPPINGS = {node.__name__: node for node in Node.__subclasses__()}

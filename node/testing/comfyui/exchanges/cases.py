@@ -2,6 +2,7 @@
 
 import asyncio
 import io
+import json
 import uuid
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -56,12 +57,13 @@ async def the_server_describes_itself(client: Client) -> None:
     client.note(version=system["comfyui_version"], argv="argv" in system, device=sorted(device))
     for path in ["/health", "/queue", "/api/prompt", "/models/checkpoints", "/models/nope"]:
         await client.get(path)
-    await client.get("/object_info/Nope")
+    for path in ["/features", "/embeddings", "/object_info/Nope"]:
+        await client.get(path)
     await client.get(f"/history/{uuid.UUID(int=0)}")
     _, classes = await client.send("GET", "/object_info")
     # `LoadImage` is left out, since it lists what earlier runs have uploaded.
     for name in sorted(CLASSES.keys() - {"LoadImage"}):
-        keys = ["input", "input_order", "output", "name", "output_node"]
+        keys = ["input", "input_order", "output", "name", "output_node", "python_module"]
         client.note(object_info={key: classes[name][key] for key in keys})
 
 
@@ -116,6 +118,75 @@ async def an_upload_is_renamed_unless_it_overwrites(client: Client) -> None:
 
 
 @case
+async def an_upload_is_named_by_its_type_and_subfolder(client: Client) -> None:
+    subfolder = f"{client.run}/deep"
+    for kind, mode in [("output", "RGB"), ("temp", "RGBA"), ("input", "RGB")]:
+        await client.upload("a.png", gradient(mode), subfolder=subfolder, type=kind)
+        await client.get(f"/view?filename=a.png [{kind}]&subfolder={subfolder}")
+        load = node("LoadImage", image=f"{subfolder}/a.png [{kind}]")
+        await client.execute({"1": load, "2": save(client, "1")})
+    for overwrite in ["false", "True", "1"]:
+        await client.upload("a.png", gradient("L"), subfolder=subfolder, overwrite=overwrite)
+
+
+@case
+async def a_mask_becomes_the_alpha_channel_of_its_original(client: Client) -> None:
+    await client.upload("a.png", gradient("L"), subfolder=client.run)
+    for name in ["a.png", "absent.png"]:
+        original = json.dumps({"filename": name, "subfolder": client.run, "type": "input"})
+        fields = {"subfolder": client.run, "original_ref": original}
+        await client.upload(f"masked-{name}", gradient("RGBA"), "mask", **fields)
+        await client.get(f"/view?filename=masked-{name}&subfolder={client.run}&type=input")
+
+
+@case
+async def a_view_can_be_a_channel_or_a_preview(client: Client) -> None:
+    for mode in ["RGBA", "RGB"]:
+        await client.upload(f"{mode}.png", gradient(mode), subfolder=client.run)
+        query = f"filename={mode}.png&subfolder={client.run}&type=input"
+        for channel in ["rgb", "a", "rgba"]:
+            await client.get(f"/view?{query}&channel={channel}")
+        for preview in ["", "jpeg;50", "webp;50&channel=rgb", "jpeg&channel=a"]:
+            await client.view_preview(f"{query}&preview={preview}")
+
+
+@case
+async def a_view_has_a_length_and_ranges(client: Client) -> None:
+    inputs = {"filename_prefix": f"{client.run}/v", "size": (2 << 20) + 4}
+    await client.execute(
+        {"1": empty(client), "2": node("TestSaveVideo", images=["1", 0], **inputs)}
+    )
+    query = f"filename=v_00001_.mp4&subfolder={client.run}"
+    await client.view_part(query)
+    for part in ["1048576-1048583", "2097150-", "-4", "9999999-"]:
+        await client.view_part(query, Range=f"bytes={part}")
+
+
+@case
+async def a_counter_follows_the_highest_number_of_its_prefix(client: Client) -> None:
+    names = ["a_00007_.mp4", "a_20.png", "a_b_00050_.png", "ab_00060_.png", "a_99999_.png"]
+    for color, name in enumerate(names):
+        await client.upload(name, b"old", subfolder=client.run, type="output")
+        await client.execute({"1": empty(client, color=color), "2": save(client, "1")})
+    await client.execute({"1": empty(client), "2": save(client, "1", "./x//y")})
+
+
+@case
+async def a_saver_that_creates_no_folder_succeeds_without_a_file(client: Client) -> None:
+    saver = node("TestSaveWithoutFolders", images=["1", 0], filename_prefix=f"{client.run}/a")
+    await client.execute({"1": empty(client), "2": saver})
+    await client.upload("a_0001.png", b"old", subfolder=client.run, type="output")
+    await client.execute({"1": empty(client, batch_size=2), "2": saver})
+
+
+@case
+async def images_for_the_socket_are_neither_outputs_nor_cached(client: Client) -> None:
+    for class_type in ["SaveImageWebsocket"] * 2 + ["TestSendWithMarker"] * 2:
+        sender = node(class_type, images=["1", 0])
+        await client.execute({"1": empty(client, batch_size=2), "2": sender})
+
+
+@case
 async def a_loaded_image_keeps_its_pixels_and_mask(client: Client) -> None:
     load = node("LoadImage", image=f"{client.run}/a.png")
     invert, mask = node("ImageInvert", image=["1", 0]), node("MaskToImage", mask=["1", 1])
@@ -149,6 +220,14 @@ async def invalid_prompts_are_refused(client: Client) -> None:
         await client.post("/prompt", {"prompt": graph})
     await client.post("/prompt", {})
     await client.post("/prompt", {"prompt": {}, "prompt_id": str(uuid.UUID(int=0xA)).upper()})
+
+
+@case
+async def a_wrong_model_name_is_refused_with_the_right_ones(client: Client) -> None:
+    loader = node("CheckpointLoaderSimple", ckpt_name="tyo.safetensors")
+    await client.post(
+        "/prompt", {"prompt": {"1": loader, "2": node("PreviewAny", source=["1", 0])}}
+    )
 
 
 @case
@@ -189,6 +268,36 @@ async def an_interrupt_ends_only_the_running_prompt(client: Client) -> None:
     await client.finish(socket, running)
     await client.get(f"/history/{pending}")
     await client.set_flag("hold", False)
+
+
+@case
+async def jobs_are_listed_and_cancelled(client: Client) -> None:
+    # The workflow's id keeps the jobs of other cases out of the lists.
+    extra_data = {"extra_pnginfo": {"workflow": {"id": client.run}}}
+    listing = f"/api/jobs?workflow_id={client.run}"
+    plain = {"1": empty(client), "2": save(client, "1")}
+    completed = await client.execute(plain, extra_data=extra_data)
+    failing = through(client, "TestFail", fault="raise", always=True)
+    failed = await client.execute(failing, extra_data=extra_data)
+
+    await client.set_flag("hold", True)
+    socket = await client.connect()
+    sleeping = through(client, "TestSleep", seconds=0, steps=1)
+    running = await client.submit(sleeping, extra_data=extra_data)
+    await client.listen(socket, "binary")
+    # Jobs are ordered by the millisecond of their creation.
+    await asyncio.sleep(0.002)
+    pending = await client.submit(plain, extra_data=extra_data)
+    for query in ["", "&status=pending,in_progress&sort_order=asc", "&limit=1&offset=1"]:
+        await client.get(listing + query)
+    await client.get(f"/api/jobs/{running}")
+
+    for prompt_id in [completed, uuid.UUID(int=0), pending, running]:
+        await client.post(f"/api/jobs/{prompt_id}/cancel", {})
+    await client.finish(socket, running)
+    await client.set_flag("hold", False)
+    for prompt_id in [completed, failed, running, pending]:
+        await client.get(f"/api/jobs/{prompt_id}")
 
 
 @case

@@ -15,6 +15,7 @@ Json = dict[str, Any]
 
 # Values of which only the type is recorded: they depend on the time, the machine or earlier runs.
 VARYING = {"timestamp", "create_time", "number", "traceback", "current_inputs", "current_outputs"}
+VARYING |= {"priority", "execution_start_time", "execution_end_time"}
 # Lists that ComfyUI makes from sets.
 UNORDERED = {"nodes", "executed", "dependent_outputs", "errors"}
 # Prose for the editor.
@@ -64,11 +65,27 @@ class Client:
         self.note(post=path, body=body, status=status, reply=reply)
         return reply
 
-    async def upload(self, name: str, content: bytes, **fields: str) -> None:
+    async def upload(self, name: str, content: bytes, what: str = "image", **fields: str) -> None:
         form = aiohttp.FormData(fields)
         form.add_field("image", content, filename=name)
-        status, reply = await self.send("POST", "/upload/image", data=form)
-        self.note(upload=name, fields=fields, status=status, reply=reply)
+        status, reply = await self.send("POST", f"/upload/{what}", data=form)
+        key = "upload" if what == "image" else f"upload_{what}"
+        self.note(**{key: name}, fields=fields, status=status, reply=reply)
+
+    async def view_part(self, query: str, **headers: str) -> None:
+        """Records a file that is no image, with the headers that give its size."""
+        async with self.session.get(f"{self.url}/view?{query}", headers=headers) as response:
+            names = ["Accept-Ranges", "Content-Length", "Content-Range", "Content-Type"]
+            got = {name: response.headers.get(name) for name in names} if response.ok else {}
+            reply = describe(await response.read())
+        self.note(view=query, sent=headers, status=response.status, headers=got, reply=reply)
+
+    async def view_preview(self, query: str) -> None:
+        """Records a lossy image without its pixels, which depend on the encoder."""
+        async with self.session.get(f"{self.url}/view?{query}") as response:
+            image = Image.open(io.BytesIO(await response.read()))
+        reply = {"format": image.format, "mode": image.mode, "size": image.size}
+        self.note(view=query, status=response.status, type=response.content_type, reply=reply)
 
     async def set_flag(self, name: str, is_set: bool) -> None:
         """Sets or clears a flag of the test nodes."""
@@ -88,7 +105,9 @@ class Client:
         while True:
             frame = (await socket.receive()).data
             if isinstance(frame, bytes):
-                self.note(binary=frame[:8].hex(), preview=describe(frame[8:])["format"])
+                image = describe(frame[8:])
+                is_exact = image["format"] == "PNG"
+                self.note(binary=frame[:8].hex(), preview=image if is_exact else image["format"])
                 if kind == "binary":
                     return
                 continue

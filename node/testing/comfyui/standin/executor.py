@@ -10,7 +10,7 @@ from typing import Any
 
 from . import Json
 from .folders import Folders
-from .nodes import CLASSES
+from .nodes import CLASSES, UNCACHED
 from .prompt import ExecutorDied, Interrupted, NodeFailed, Prompt
 from .sockets import Sockets
 
@@ -75,7 +75,7 @@ class Executor:
                 except Exception as error:  # noqa: BLE001
                     return prompt.announce("execution_error", **where, **describe(error))
                 executed.append(id)
-            if CLASSES[class_type].is_output:
+            if CLASSES[class_type].is_output and self.cache[keys[id]]:
                 # From the cache, these can name files that have been deleted or replaced since.
                 prompt.outputs[id] = self.cache[keys[id]]
                 prompt.send("executed", node=id, display_node=id, output=prompt.outputs[id])
@@ -128,7 +128,7 @@ def cache_keys(prompt: Prompt, order: list[str]) -> dict[str, str]:
         if node["class_type"] == "LoadImage":
             file = prompt.folders.named(node["inputs"]["image"])
             digest.update(file.read_bytes() if file.is_file() else b"")
-        keys[id] = uuid.uuid4().hex if node["class_type"] == "TestFail" else digest.hexdigest()
+        keys[id] = uuid.uuid4().hex if node["class_type"] in UNCACHED else digest.hexdigest()
     return keys
 
 

@@ -1,5 +1,6 @@
 """The server's base directory."""
 
+import posixpath
 import re
 import shutil
 from pathlib import Path
@@ -28,15 +29,19 @@ class Folders:
         return self.path(match[2], match[1]) if match else self.path("input", name)
 
     def save(self, kind: str, prefix: str, extension: str, content: bytes) -> dict[str, str]:
-        """Writes the next numbered file. The number of a deleted file is used again."""
+        """Writes a file whose number is one above the highest in the folder for this prefix.
+
+        So the number of a deleted file is used again, and all extensions share one counter.
+        """
         stem = self.path(kind, prefix)
         stem.parent.mkdir(parents=True, exist_ok=True)
-        pattern = re.compile(re.escape(stem.name) + r"_(\d+)_")
+        pattern = re.compile(re.escape(stem.name) + r"_(\d+)([_.]|$)")
         matches = (pattern.match(file.name) for file in stem.parent.iterdir())
         number = 1 + max((int(match[1]) for match in matches if match), default=0)
         name = f"{stem.name}_{number:05}_.{extension}"
         stem.with_name(name).write_bytes(content)
-        return {"filename": name, "subfolder": prefix.rpartition("/")[0], "type": kind}
+        subfolder = posixpath.normpath(prefix).rpartition("/")[0]
+        return {"filename": name, "subfolder": subfolder, "type": kind}
 
     def models(self) -> list[str]:
         return sorted(file.name for file in self.checkpoints.iterdir())

@@ -1,6 +1,7 @@
 """The node classes: some of ComfyUI's own, and mirrors of `custom_nodes/atelier_test_nodes.py`."""
 
 import asyncio
+import itertools
 import json
 import random
 import string
@@ -12,7 +13,7 @@ from PIL import Image
 
 from . import Json
 from .folders import Folders
-from .pixels import Pixels
+from .pixels import Pixels, preview
 from .prompt import ExecutorDied, NodeFailed, Prompt
 
 # A node's function returns its outputs. That of an output node returns what clients are shown.
@@ -46,13 +47,22 @@ class NodeClass:
             "name": name,
             "display_name": name,
             "description": "",
-            "python_module": "nodes",
+            "python_module": python_module(name),
             "category": "testing",
             "output_node": self.is_output,
         }
 
 
+def python_module(name: str) -> str:
+    if name.startswith("Test") or name == "SaveImageWebsocket":
+        return "custom_nodes.atelier_test_nodes"
+    return f"comfy_extras.nodes_{EXTRAS[name]}" if name in EXTRAS else "nodes"
+
+
 CLASSES: dict[str, NodeClass] = {}
+EXTRAS = {"MaskToImage": "mask", "PreviewAny": "preview_any", "PrimitiveString": "primitive"}
+# These run in every prompt.
+UNCACHED = {"TestFail", "SaveImageWebsocket", "TestSendWithMarker"}
 
 IMAGE = ["IMAGE"]
 EDGE = ["INT", {"default": 512, "min": 1, "max": 16384, "step": 1}]
@@ -61,7 +71,7 @@ COLOR = ["INT", {"default": 0, "min": 0, "max": 0xFFFFFF, "step": 1, "display": 
 PREFIX = ["STRING", {"default": "ComfyUI"}]
 SECONDS = ["FLOAT", {"min": 0.0, "max": 3600.0}]
 STEPS = ["INT", {"min": 0, "max": 10000}]
-SIZE = ["INT", {"min": 24, "max": 1 << 30}]
+SIZE = ["INT", {"min": 24, "max": 1 << 31}]
 FAULT = ["COMBO", {"options": ["raise", "out_of_memory", "kill_executor", "lose_prompt"]}]
 OUT_OF_MEMORY = (
     "Allocation on device\nThis error means you ran out of memory on your GPU.\n\nTIPS: If the "
@@ -134,7 +144,7 @@ async def load_checkpoint(_: Prompt, ckpt_name: str) -> None:
 async def sleep(prompt: Prompt, images: Pixels, seconds: float, steps: int) -> list[Pixels]:
     for step in range(steps):
         await asyncio.sleep(seconds / steps)
-        prompt.report_progress(step + 1, steps)
+        prompt.report_progress(step + 1, steps, preview())
     await asyncio.sleep(0 if steps else seconds)
     while prompt.folders.is_set("hold"):
         if steps:
@@ -164,6 +174,39 @@ async def load_model(_: Prompt, images: Pixels, ckpt_name: str) -> list[Pixels]:
 
 @node("TestSaveVideo", "", True, images=IMAGE, filename_prefix=["STRING"], size=SIZE)
 async def save_video(prompt: Prompt, images: Pixels, filename_prefix: str, size: int) -> Json:
-    content = b"\0\0\0\x18ftypisom\0\0\2\0isommp41".ljust(size, b"\0")
-    file = prompt.folders.save("output", filename_prefix, "mp4", content)
+    header = b"\0\0\0\x18ftypisom\0\0\2\0isommp41"
+    file = prompt.folders.save("output", filename_prefix, "mp4", header)
+    with prompt.folders.path("output", file["subfolder"], file["filename"]).open("r+b") as video:
+        for offset in range(1 << 20, size, 1 << 20):
+            video.seek(offset)
+            video.write(offset.to_bytes(8, "big"))
+        video.truncate(size)
     return {"images": [file], "animated": [True]}
+
+
+@node("TestSaveWithoutFolders", "", True, images=IMAGE, filename_prefix=["STRING"])
+async def save_without_folders(prompt: Prompt, images: Pixels, filename_prefix: str) -> Json:
+    subfolder, _, stem = filename_prefix.rpartition("/")
+    folder = prompt.folders.path("output", subfolder)
+    names = (f"{stem}_{number:04}.png" for number in itertools.count(1))
+    free = (name for name in names if not (folder / name).exists())
+    files = []
+    for name in itertools.islice(free, images.count if folder.is_dir() else 0):
+        (folder / name).write_bytes(images.png({}))
+        files.append({"filename": name, "subfolder": subfolder, "type": "output"})
+    return {"images": files}
+
+
+@node("SaveImageWebsocket", "", True, images=IMAGE)
+async def send_to_socket(prompt: Prompt, images: Pixels) -> Json:
+    for index in range(images.count):
+        prompt.report_progress(index, images.count, images.png({}))
+    return {}
+
+
+@node("TestSendWithMarker", "", True, images=IMAGE)
+async def send_with_marker(prompt: Prompt, images: Pixels) -> Json:
+    for _ in range(images.count):
+        prompt.sockets.send(prompt.client, "progress", {"value": 12345, "max": 12345})
+        prompt.sockets.send_image(prompt.client, images.png({}))
+    return {}

@@ -6,7 +6,6 @@ from typing import Any
 
 from . import Json
 from .folders import Folders
-from .pixels import preview
 from .sockets import Sockets
 
 
@@ -37,6 +36,10 @@ class Prompt:
     is_interrupted: bool = False
     is_lost: bool = False
 
+    @property
+    def client(self) -> str | None:
+        return self.extra_data.get("client_id")
+
     def item(self) -> list[Any]:
         return [self.number, self.id, self.graph, self.extra_data, self.targets]
 
@@ -52,9 +55,8 @@ class Prompt:
 
     def send(self, kind: str, **data: Any) -> None:
         """Sends an event to the prompt's client. Without one, only progress is sent, to all."""
-        client = self.extra_data.get("client_id")
-        if client is not None or kind == "progress":
-            self.sockets.send(client, kind, data | {"prompt_id": self.id})
+        if self.client is not None or kind == "progress":
+            self.sockets.send(self.client, kind, data | {"prompt_id": self.id})
 
     def announce(self, kind: str, **data: Any) -> None:
         """Sends an event that the history keeps too."""
@@ -62,10 +64,10 @@ class Prompt:
         self.messages.append((kind, data))
         self.send(kind, **data)
 
-    def report_progress(self, value: int, most: int) -> None:
+    def report_progress(self, value: int, most: int, image: bytes) -> None:
         self.raise_if_interrupted()
         self.send("progress", value=value, max=most, node=self.current_node)
-        self.sockets.send_preview(self.extra_data.get("client_id"), preview())
+        self.sockets.send_image(self.client, image)
 
     def raise_if_interrupted(self) -> None:
         if self.is_interrupted:

@@ -1,6 +1,7 @@
 """The HTTP routes, each at the root and under `/api`."""
 
 import itertools
+import json
 import re
 import sys
 import time
@@ -9,10 +10,11 @@ from pathlib import Path
 
 from aiohttp import web
 
-from . import Json
+from . import Json, jobs
 from .executor import Executor
 from .folders import Folders
 from .nodes import CLASSES
+from .pixels import converted, with_alpha_of
 from .prompt import Prompt
 from .sockets import Sockets
 from .validation import Refused, error, validate
@@ -24,6 +26,14 @@ BAD_ID = error(
     "prompt_id must be a UUID string in canonical lowercase hyphenated form; "
     "omit it to let the server generate one",
 )
+FEATURES = {
+    "supports_preview_metadata": True,
+    "supports_model_type_tags": True,
+    "max_upload_size": 100 << 20,
+    "extension": {"manager": {"supports_v4": True}},
+    "node_replacements": True,
+    "assets": False,
+}
 
 
 class Routes:
@@ -50,7 +60,12 @@ class Routes:
                     web.post(root + "/interrupt", self.interrupt),
                     web.get(root + "/history{_:/?}{id:[^/]*}", self.history),
                     web.post(root + "/history", self.delete_history),
-                    web.post(root + "/upload/image", self.upload),
+                    web.post(root + "/upload/{what:image|mask}", self.upload),
+                    web.get(root + "/features", self.features),
+                    web.get(root + "/embeddings", self.embeddings),
+                    web.get(root + "/api/jobs", self.list_jobs),
+                    web.get(root + "/api/jobs/{id}", self.job),
+                    web.post(root + "/api/jobs/{id}/cancel", self.cancel_job),
                     web.get(root + "/view", self.view),
                 ]
             )
@@ -74,6 +89,12 @@ class Routes:
         if (folder := request.match_info["folder"]) and folder not in lists:
             raise web.HTTPNotFound
         return web.json_response(lists[folder] if folder else list(lists))
+
+    async def features(self, _: web.Request) -> web.Response:
+        return web.json_response(FEATURES)
+
+    async def embeddings(self, _: web.Request) -> web.Response:
+        return web.json_response([])
 
     async def remaining(self, _: web.Request) -> web.Response:
         return web.json_response(self.executor.status())
@@ -132,6 +153,43 @@ class Routes:
             history.pop(id, None)
         return web.Response()
 
+    def unfinished_jobs(self) -> list[Json]:
+        running = [jobs.unfinished(it, "in_progress") for it in self.executor.running]
+        return running + [jobs.unfinished(it, "pending") for it in self.executor.pending]
+
+    async def list_jobs(self, request: web.Request) -> web.Response:
+        query = request.query
+        found = self.unfinished_jobs() + [*map(jobs.finished, self.executor.history.values())]
+        if "status" in query:
+            found = [it for it in found if it["status"] in query["status"].split(",")]
+        if "workflow_id" in query:
+            found = [it for it in found if it.get("workflow_id") == query["workflow_id"]]
+        found.sort(key=lambda it: it["create_time"], reverse=query.get("sort_order") != "asc")
+
+        offset = max(0, int(query.get("offset", 0)))
+        limit = int(query["limit"]) if "limit" in query else None
+        page = found[offset:][:limit]
+        has_more = offset + len(page) < len(found)
+        pagination = {"offset": offset, "limit": limit, "total": len(found), "has_more": has_more}
+        return web.json_response({"jobs": page, "pagination": pagination})
+
+    async def job(self, request: web.Request) -> web.Response:
+        id = request.match_info["id"]
+        if id in self.executor.history:
+            return web.json_response(jobs.detailed(self.executor.history[id]))
+        if job := next((it for it in self.unfinished_jobs() if it["id"] == id), None):
+            return web.json_response(job)
+        return web.json_response({"error": "Job not found"}, status=404)
+
+    async def cancel_job(self, request: web.Request) -> web.Response:
+        id, executor = request.match_info["id"], self.executor
+        is_unfinished = any(it["id"] == id for it in self.unfinished_jobs())
+        for prompt in executor.running:
+            prompt.is_interrupted |= prompt.id == id
+        if any(it.id == id for it in executor.pending):
+            executor.set_pending([it for it in executor.pending if it.id != id])
+        return web.json_response({"cancelled": is_unfinished})
+
     async def upload(self, request: web.Request) -> web.Response:
         form = await request.post()
         if not isinstance(image := form.get("image"), web.FileField):
@@ -143,15 +201,29 @@ class Routes:
             while file.exists() and file.read_bytes() != content:
                 file = wanted.with_stem(f"{wanted.stem} ({next(copies)})")
         file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_bytes(content)
+        if request.match_info["what"] == "image":
+            file.write_bytes(content)
+        elif (original := self.referenced(json.loads(str(form["original_ref"])))).is_file():
+            # Without the original, a real server also reports a name and writes nothing.
+            file.write_bytes(with_alpha_of(content, original))
         return web.json_response({"name": file.name, "subfolder": subfolder, "type": kind})
 
     async def view(self, request: web.Request) -> web.StreamResponse:
-        kind, subfolder = request.query.get("type", "output"), request.query.get("subfolder", "")
-        file = self.path(kind, subfolder, Path(request.query.get("filename", "")).name)
+        file = self.referenced(dict(request.query))
         if not file.is_file():
             raise web.HTTPNotFound
-        return web.FileResponse(file)
+        channel, preview = request.query.get("channel", ""), request.query.get("preview")
+        if preview is None and channel not in ("rgb", "a"):
+            return web.FileResponse(file)
+        content, kind = converted(file, channel, preview)
+        return web.Response(body=content, content_type=f"image/{kind}")
+
+    def referenced(self, reference: Json) -> Path:
+        """Returns the file of a `filename`, `subfolder` and `type`. `NAME [TYPE]` goes first."""
+        name, kind = reference.get("filename", ""), reference.get("type", "output")
+        if match := re.fullmatch(r"(.*) \[(input|output|temp)\]", name):
+            name, kind = match.groups()
+        return self.path(kind, reference.get("subfolder", ""), Path(name).name)
 
     def path(self, kind: str, subfolder: str, name: str) -> Path:
         try:

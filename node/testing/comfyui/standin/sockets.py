@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import struct
 import uuid
 
 from aiohttp import web
@@ -33,8 +34,10 @@ class Sockets:
         """Sends an event to one client, or with `None` to all."""
         self.outbox.put_nowait((client, json.dumps({"type": kind, "data": data})))
 
-    def send_preview(self, client: str | None, jpeg: bytes) -> None:
-        self.outbox.put_nowait((client, b"\0\0\0\1\0\0\0\1" + jpeg))
+    def send_image(self, client: str | None, image: bytes) -> None:
+        """Sends a binary frame: the event type 1, the format (1 is JPEG, 2 is PNG), the image."""
+        header = struct.pack(">II", 1, 2 if image.startswith(b"\x89PNG") else 1)
+        self.outbox.put_nowait((client, header + image))
 
     async def deliver(self) -> None:
         while True:
