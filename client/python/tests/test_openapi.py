@@ -37,6 +37,7 @@ UNUSED_ROUTES = {
     "post /api/v1/artifacts/{digest}/edges",  # A preview for forms.
     "get /api/v1/jobs/{id}/workflow",  # The caller has it.
     "get /api/v1/jobs/{id}/outputs",  # Needs a pool; see test_workflows.py.
+    "get /api/v1/jobs/{id}/outputs/{index}",  # The same.
 }
 # Reads are linearizable, images are converted locally, and the tenant is in the body.
 UNUSED_PARAMETERS = {"stale", "format", "quality", "thumbnail", "x-tenant", "served_model"}

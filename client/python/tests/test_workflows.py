@@ -109,6 +109,29 @@ def test_texts_and_videos_are_outputs_but_no_images(studio, connect):
     assert (video.media_type, video.name[-4:], len(video.bytes)) == ("video/mp4", ".mp4", 100)
 
 
+def test_many_frames_are_files_and_images(studio, connect, tmp_path):
+    graph = {"1": empty(), "9": saving("1")}
+    values = {"1.batch_size": 81, "1.color": 0x00FF00, "9.filename_prefix": "frame"}
+    job = connect().run_workflow(graph, set=values)
+    assert job.outputs.by_node["9"]["images"] == [{"packed": it} for it in range(81)]
+    assert [it.pil().getpixel((0, 0)) for it in job.images] == [(0, 255, 0)] * 81
+    paths = job.outputs.save(tmp_path)
+    assert [it.read_bytes() for it in paths] == [it.bytes for it in job.images]
+    assert all(re.fullmatch(r"frame_\d{5}_\.png", it.name) for it in paths)
+
+
+def test_a_large_video_is_saved_in_ranges(studio, connect, relay, tmp_path):
+    size, node_1 = (65 << 20) + 8, relay()
+    video = node("TestSaveVideo", images=["1", 0], filename_prefix="large", size=size)
+    job = connect(node_1.url).run_workflow({"1": empty(), "2": video}, download=False)
+    [path] = job.outputs.save(tmp_path)
+    content = path.read_bytes()
+    assert (path.suffix, len(content), job.images) == (".mp4", size, [])
+    offsets = range(1 << 20, size, 1 << 20)
+    assert [int.from_bytes(content[it : it + 8], "big") for it in offsets] == list(offsets)
+    assert ["range" in it.headers for it in node_1.sent("/outputs/0")] == [True] * 5
+
+
 def test_progress_names_the_node(studio, client):
     sleep = node("TestSleep", images=["1", 0], seconds=300.0, steps=1000)
     job = client.submit_workflow({"1": empty(), "2": sleep, "9": saving("2")})

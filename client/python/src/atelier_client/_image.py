@@ -7,7 +7,7 @@ import os
 import re
 import secrets
 import struct
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +17,8 @@ from PIL import ExifTags, PngImagePlugin, TiffTags
 from ._base_errors import AtelierError
 from ._runtime import Runner, complete
 
-Download = Callable[[], Coroutine[Any, Any, bytes]]
+# That of a workflow's file also takes a range of bytes.
+Download = Callable[..., Coroutine[Any, Any, bytes]]
 
 PNG_SIGNATURE = b"\x89PNG\r\n\x1a\n"
 _FORMATS = {".png": "PNG", ".jpg": "JPEG", ".jpeg": "JPEG", ".webp": "WEBP"}
@@ -98,7 +99,7 @@ class Image(Content):
         if quality is not None and (kind == "PNG" or not 1 <= quality <= 100):
             raise ValueError(f"quality {quality}: expected 1 to 100, and a .jpg or .webp file")
         content = self._png() if kind == "PNG" else _convert(self, kind, quality)
-        replace_file(target, content)
+        replace_file(target, [content])
         return target
 
     async def asave(self, path: str | os.PathLike[str], *, quality: int | None = None) -> Path:
@@ -162,14 +163,14 @@ def _exif(parameters: str) -> bytes:
     return b"Exif\0\0" + struct.pack(">2sHI", b"MM", 42, 8) + root + exif + comment
 
 
-def replace_file(path: Path, content: bytes) -> None:
+def replace_file(path: Path, chunks: Iterable[bytes]) -> None:
     target = path.resolve()
     partial = target.with_name(f".{secrets.token_hex(8)}.partial")
     try:
         with partial.open("xb") as file:
             if target.exists():
                 partial.chmod(target.stat().st_mode)
-            file.write(content)
+            file.writelines(chunks)
             file.flush()
             os.fsync(file.fileno())
         partial.replace(target)

@@ -145,7 +145,10 @@ class Jobs:
         with _about(job.id):
             data = await self._transport.request("GET", f"/jobs/{job.id}")
             manifest = await self._transport.request("GET", f"/jobs/{job.id}/outputs")
-        outputs = parse_outputs(job.id, manifest, data["images"], partial(self._source, job.id))
+        source = partial(
+            self._source, job.id, route="outputs" if "packed" in manifest else "images"
+        )
+        outputs = parse_outputs(job.id, manifest, data["images"], source)
         if download:
             for file in outputs.files:
                 await file.aread()
@@ -185,16 +188,23 @@ class Jobs:
         with _about(job_id):
             return self.parse(await self._transport.request(method, f"/jobs/{job_id}{action}"))
 
-    def _source(self, job_id: str, index: int, media_type: str) -> Download:
-        return partial(self._download, job_id, index, media_type)
-
-    async def _download(self, job_id: str, index: int, media_type: str) -> bytes:
+    def _source(self, job_id: str, index: int, media_type: str, route: str = "images") -> Download:
         # The URL in the response is not used, because its signature expires.
-        path = f"/jobs/{job_id}/images/{index}"
+        return partial(self._download, job_id, f"/jobs/{job_id}/{route}/{index}", media_type)
+
+    async def _download(
+        self, job_id: str, path: str, media_type: str, part: range | None = None
+    ) -> bytes:
+        headers = {"Range": f"bytes={part[0]}-{part[-1]}"} if part else {}
         # Without the subtype, a file of JSON stays bytes.
         expect = media_type[: media_type.index("/") + 1]
         with _about(job_id):
-            return cast(bytes, await self._transport.request("GET", path, expect))
+            content: bytes = await self._transport.request("GET", path, expect, headers=headers)
+            if part and len(content) != len(part):
+                raise errors.ConfigurationError(
+                    "a proxy ignores Range; use the file's bytes instead"
+                )
+        return content
 
     def parse(self, data: Any) -> Job:
         return parse_job(data, self._source)

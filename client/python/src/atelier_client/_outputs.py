@@ -3,13 +3,14 @@
 import asyncio
 import os
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from ._image import Content, Download, replace_file
+from ._runtime import Runner, complete
 
 # As `node/workflow/src/media.rs`.
 _EXTENSIONS = {
@@ -37,6 +38,7 @@ _DATA_EXTENSION = re.compile(
 # Windows reserves these names, whatever follows their first dot.
 _DEVICE = re.compile(r"(CON|PRN|AUX|NUL|(COM|LPT)[\d¹²³]) *(\.|$)", re.IGNORECASE)
 _STEM_BYTES_MAX = 120
+_CHUNK_BYTES = 16 << 20
 
 
 class OutputFile(Content):
@@ -52,7 +54,15 @@ class OutputFile(Content):
     """
 
     def __init__(
-        self, source: Download, *, name: str, node: str, media_type: str, saved: bool, digest: str
+        self,
+        source: Download,
+        *,
+        name: str,
+        node: str,
+        media_type: str,
+        saved: bool,
+        digest: str,
+        _packed_bytes: int = 0,
     ) -> None:
         super().__init__(source)
         self.name = name
@@ -60,17 +70,29 @@ class OutputFile(Content):
         self.media_type = media_type
         self.saved = saved
         self.digest = digest
+        self._packed_bytes = _packed_bytes
 
     def save(self, path: str | os.PathLike[str]) -> Path:
         """Writes it unchanged and atomically to a path of your choice, which it replaces."""
         target = Path(path).expanduser()
-        replace_file(target, self.bytes)
+        replace_file(target, self._chunks())
         return target
 
     async def asave(self, path: str | os.PathLike[str]) -> Path:
         """Does what `save` does without blocking the event loop."""
-        await self.aread()
+        if not self._packed_bytes:
+            await self.aread()
         return await asyncio.to_thread(self.save, path)
+
+    def _chunks(self) -> Iterator[bytes]:
+        """Downloads a packed file in ranges, so that it is never in memory as a whole."""
+        source, size = self._source, self._packed_bytes
+        if not size or not callable(source):
+            yield self.bytes
+            return
+        for start in range(0, size, _CHUNK_BYTES):
+            part = range(start, min(start + _CHUNK_BYTES, size))
+            yield complete(Runner(blocking=True).run(source(part)))
 
     def __repr__(self) -> str:
         return f"OutputFile({self.name!r}, node={self.node!r}, media_type={self.media_type!r})"
@@ -86,7 +108,8 @@ class Outputs:
     texts: dict[str, list[str]]
     """The values under `text`, by node."""
     by_node: dict[str, Any]
-    """The `outputs` of ComfyUI's history entry, in which a file is `{"artifact": INDEX}`."""
+    """The `outputs` of ComfyUI's history entry, in which a file is `{"artifact": INDEX}`,
+    or `{"packed": INDEX}` in a large result. Both index `files`."""
 
     def save(self, directory: str | os.PathLike[str]) -> list[Path]:
         """Writes the files into a directory, which it creates, and returns their paths.
@@ -95,7 +118,7 @@ class Outputs:
         """
         folder = Path(directory).expanduser()
         folder.mkdir(parents=True, exist_ok=True)
-        return [_write_new(folder / file.name, self.job_id, file.bytes) for file in self.files]
+        return [_write_new(folder / file.name, self.job_id, file) for file in self.files]
 
     async def asave(self, directory: str | os.PathLike[str]) -> list[Path]:
         """Does what `save` does without blocking the event loop."""
@@ -109,8 +132,11 @@ def parse_outputs(
     download: Callable[[int, str], Download],
 ) -> Outputs:
     files: list[OutputFile] = []
-    for index, artifact in enumerate(artifacts):
-        reported = manifest["files"][index] if index < len(manifest["files"]) else {}
+    # The artifacts of a large result are only the parts of a tar file.
+    packed = manifest.get("packed")
+    listed = packed or manifest["files"]
+    for index, artifact in enumerate(packed or artifacts):
+        reported = listed[index] if index < len(listed) else {}
         stem, extension = safe_name(reported.get("filename", ""), artifact["media_type"])
         while any(it.name.lower() == f"{stem}.{extension}".lower() for it in files):
             stem = f"{stem}-{index}"
@@ -121,6 +147,7 @@ def parse_outputs(
             media_type=artifact["media_type"],
             saved=reported.get("type", "output") == "output",
             digest=artifact["digest"],
+            _packed_bytes=artifact["bytes"] if packed else 0,
         )
         files.append(file)
     texts = {node: _texts(output) for node, output in manifest["outputs"].items()}
@@ -146,18 +173,22 @@ def _texts(output: object) -> list[str]:
     return [it for it in (text if isinstance(text, list) else [text]) if isinstance(it, str)]
 
 
-def _write_new(wanted: Path, job_id: str, content: bytes) -> Path:
+def _write_new(wanted: Path, job_id: str, file: OutputFile) -> Path:
     for path in (wanted, wanted.with_stem(f"{wanted.stem}-{job_id}")):
         with suppress(FileExistsError):
             # This reserves the name, and fails for a symbolic link too.
             path.touch(exist_ok=False)
             try:
-                replace_file(path, content)
+                replace_file(path, file._chunks())
             except BaseException:
                 path.unlink()
                 raise
             return path
-        is_file = path.is_file() and not path.is_symlink()
-        if is_file and path.stat().st_size == len(content) and path.read_bytes() == content:
+        if path.is_file() and not path.is_symlink() and _is_copy(path, file):
             return path
     raise FileExistsError(f"{wanted} exists, and so does {path.name}; use another directory")
+
+
+def _is_copy(path: Path, file: OutputFile) -> bool:
+    with path.open("rb") as copy:
+        return all(copy.read(len(chunk)) == chunk for chunk in file._chunks()) and not copy.read(1)
