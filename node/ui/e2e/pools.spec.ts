@@ -39,6 +39,31 @@ test("a workflow's outputs are in the gallery and on its page", async ({ page, a
   expect((await saved("Download")).suggestedFilename()).toMatch(/_studio_\d\.mp4$/);
 });
 
+test("a packed result shows its frames, a page at a time", async ({ page, api, signIn }) => {
+  const frames = node("EmptyImage", { ...WORKFLOW[1].inputs, batch_size: 81 });
+  const workflow = { 1: frames, 2: WORKFLOW[2] };
+  const response = await api("generate", "/api/v1/workflows", { workflow, wait: true });
+  const { id } = await response.json();
+  const downloads = new Set<string>();
+  page.on("request", (request) => {
+    if (/\/(images|outputs)\/\d/.test(request.url())) downloads.add(request.url());
+  });
+
+  await signIn(page, "generate", `#/jobs/${id}`);
+  const images = page.locator("#job-images img");
+  await expect(images).toHaveCount(64);
+  await expect(images.first()).toHaveJSProperty("naturalWidth", 96);
+  expect([...downloads].filter((url) => url.includes(`${id}/images`))).toEqual([]);
+  expect([...downloads].filter((url) => url.endsWith("/outputs/80"))).toEqual([]);
+
+  await page.getByRole("button", { name: "Show more (17 left)" }).click();
+  await expect(images).toHaveCount(81);
+  await images.last().click();
+  const download = page.waitForEvent("download");
+  await page.getByRole("button", { name: "Download", exact: true }).click();
+  expect((await download).suggestedFilename()).toMatch(/_studio_80\.png$/);
+});
+
 test("an admin admits a tenant to a pool", async ({ page, cluster, api, signIn }) => {
   const key = (await cluster.cli("key", "create", "guest", "--role", "generate")).trim();
   const submit = () => api(key, "/api/v1/workflows", { pool: "studio", workflow: WORKFLOW });

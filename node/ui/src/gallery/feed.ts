@@ -125,7 +125,7 @@ export class Feed {
     const all = [...old.slice(0, start), ...fresh, ...old.slice(start + count)];
     let images = 0;
     const cut = all.findIndex((entry) => {
-      images += entry.job.images.length;
+      images += imageCount([entry.job]);
       return images >= IMAGES_MAX && entry.next;
     });
     batch(() => {

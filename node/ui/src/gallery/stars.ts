@@ -57,7 +57,7 @@ export function setStars(jobs: Job[], isStarred: boolean): Promise<void> {
     } catch (error) {
       task.failures.push(...failuresOf(tilesOf(job), error));
     }
-    task.done.value += job.images.length;
+    task.done.value += imageCount([job]);
   };
   return runTask(task, async () => {
     for (const group of chunks(jobs, CONCURRENT_REQUESTS)) {

@@ -1,13 +1,14 @@
 /** Conversions between jobs and tiles. A tile is one image of a job. */
 
 import type { Tile } from "../draw/gallery-state";
+import { filesOf } from "../pools/packed";
 import type { Job } from "../wire";
 
 /** Sharp in a grid cell at twice the usual pixel density. */
 export const THUMBNAIL_SIDE = 384;
 
 export function tilesOf(job: Job): Tile[] {
-  return job.images.map((picture, index) => ({ job, picture, index }));
+  return filesOf(job).map((picture, index) => ({ job, picture, index }));
 }
 
 export function tileKey({ job, index }: Tile): string {
@@ -19,7 +20,7 @@ export function jobsOf(tiles: Tile[]): Job[] {
 }
 
 export function imageCount(jobs: Job[]): number {
-  return jobs.reduce((sum, job) => sum + job.images.length, 0);
+  return jobs.reduce((sum, job) => sum + filesOf(job).length, 0);
 }
 
 export function isKept(job: Job): boolean {

@@ -1,7 +1,7 @@
 /** The page of one job: its state, timeline, images and parameters. */
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useMemo } from "preact/hooks";
+import { useEffect, useMemo, useState } from "preact/hooks";
 import { clusterNow, getJob } from "../api";
 import { Confirmation } from "../cluster/confirm";
 import { Loaded, Section } from "../cluster/panel";
@@ -28,6 +28,8 @@ import { Webhook } from "./webhook";
 const ACTIVE_REFRESH_MS = 2_000;
 /** Reading a purged or unknown job costs a request to the bucket. */
 const SETTLED_REFRESH_MS = 30_000;
+/** A workflow may have a thousand files, without thumbnails. */
+const PAGE_FILES = 64;
 
 export function JobDetails({ id }: { id: string }) {
   const source = useMemo(() => new Source(() => getJob(id), refreshMs), [id]);
@@ -76,6 +78,7 @@ function refreshMs({ data, problem }: Seen<Job>): number {
 
 function Content({ job, source }: { job: Job; source: Source<Job> }) {
   const tiles = tilesOf(job);
+  const [shown, setShown] = useState(PAGE_FILES);
   return (
     <>
       <Summary job={job} />
@@ -93,10 +96,15 @@ function Content({ job, source }: { job: Job; source: Source<Job> }) {
               aside={<Expiry job={job} />}
             >
               <div class="job-outputs">
-                {tiles.map((tile) => (
+                {tiles.slice(0, shown).map((tile) => (
                   <PictureButton key={tile.index} tile={tile} />
                 ))}
               </div>
+              {tiles.length > shown && (
+                <button type="button" onClick={() => setShown(shown + PAGE_FILES)}>
+                  {t.value.moreFiles(tiles.length - shown)}
+                </button>
+              )}
             </Section>
           )}
           {job.workflow?.manifest_url && <TextOutputs id={job.id} />}

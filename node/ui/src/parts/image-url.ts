@@ -59,5 +59,7 @@ export function useImageUrl(
 }
 
 function withThumbnail(url: string, side: number | undefined): string {
+  // A packed file has no thumbnail.
+  if (/\/outputs\/\d+$/.test(url)) return url;
   return url && side ? `${url}${url.includes("?") ? "&" : "?"}thumbnail=${side}` : url;
 }

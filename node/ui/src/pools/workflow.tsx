@@ -9,13 +9,8 @@ import { t, whyOf } from "../texts";
 import { saveFile } from "../viewer/save-file";
 import type { Job } from "../wire";
 import { textOutputs } from "./files";
+import { type Manifest, RETRY_MS } from "./packed";
 import "./pools.css";
-
-const RETRY_MS = 10_000;
-
-interface Manifest {
-  outputs: Record<string, unknown>;
-}
 
 /** Downloads the stored request, which `atelier workflow run` accepts. */
 export function WorkflowButton({ job }: { job: Job }) {

@@ -21,4 +21,5 @@ export const poolsEn = {
   downloadWorkflow: "Download workflow",
   textOutputs: "Text outputs",
   jobFiles: "Files",
+  moreFiles: (left: number) => `Show more (${left} left)`,
 };

@@ -21,4 +21,5 @@ export const poolsZh: typeof poolsEn = {
   downloadWorkflow: "下载工作流",
   textOutputs: "文本输出",
   jobFiles: "文件",
+  moreFiles: (left) => `显示更多（还有 ${left} 个）`,
 };
