@@ -98,6 +98,9 @@ workers:
   extraVolumes: []
   extraVolumeMounts: []
 
+# Pools by name. Each pod has your server and a worker. See docs/kubernetes.md#pools.
+pools: {}
+
 # The Service for clients.
 service:
   type: ClusterIP

@@ -36,7 +36,9 @@ const REJECTED: [(&str, &str); 28] = [
 ];
 
 /// Values, and a part of the objects.
-const RENDERED: [(&str, &str); 11] = [
+const RENDERED: [(&str, &str); 13] = [
+    ("", "terminationGracePeriodSeconds: 420"),
+    ("", "terminationGracePeriodSeconds: 120"),
     ("", r#""ephemeral-storage":"36Gi""#),
     ("workers.volume.size=20G", r#""ephemeral-storage":"20G""#),
     ("workers.volume.request=70Gi", r#""ephemeral-storage":"70Gi""#),
@@ -49,10 +51,66 @@ const RENDERED: [(&str, &str); 11] = [
     ("restore.from=s3://a,restore.identitySecret=b,restore.flags={--dry-run}", r#"- "--dry-run""#),
     // As after `--reuse-values` from a chart that lacked them.
     (
-        "userId=null,backup=null,restore=null,podMonitor=null,voters.affinity=null",
+        "userId=null,backup=null,restore=null,podMonitor=null,pools=null,voters.affinity=null",
         "runAsUser: 1000",
     ),
 ];
+
+const POOL: &str = "pools.studio.workerToken=studio,pools.studio.server.image=comfyui";
+const TEMPLATE_POOL: &str = "template atelier --kube-version 1.29.0";
+
+/// Values besides [`POOL`], and a part of the objects.
+const POOL_RENDERED: [(&str, &str); 12] = [
+    ("", "name: atelier-pool-studio"),
+    ("", "- --protocol=comfyui\n            - --serves=studio\n"),
+    ("", r#"{"image":"comfyui","name":"server","restartPolicy":"Always""#),
+    ("", r#"{"secretKeyRef":{"key":"token","name":"studio"}}"#),
+    ("pools.studio.replicas=0", "replicas: 0"),
+    ("pools.studio.directory=/c", "- --upstream-dir=/upstream"),
+    (
+        "pools.studio.directory=/c,pools.studio.server.volumeMounts[0].name=models",
+        r#"[{"name":"models"},{"mountPath":"/c/input","name":"files","subPath":"input"},"#,
+    ),
+    ("pools.studio.runtimeClassName=nvidia", r#"runtimeClassName: "nvidia""#),
+    ("keda.enabled=true", "/api/v1/scaling?pool=studio\n"),
+    ("keda.enabled=true", "/api/v1/scaling\n"),
+    ("keda.enabled=true,keda.slotsPerWorker=4,workers.gpus=2", r#"targetValue: "1""#),
+    ("keda.enabled=true,keda.minReplicas=2,pools.studio.keda.minReplicas=0", "minReplicaCount: 0"),
+];
+
+/// Values besides [`POOL`], and a part of the error.
+const POOL_REJECTED: [(&str, &str); 6] = [
+    ("pools.studio.replica=2", "replica"),
+    ("pools.studio.protocol=openai", "protocol"),
+    ("pools.other.server.image=a", "workerToken"),
+    ("pools.A_b.workerToken=a,pools.A_b.server.image=a", "A_b"),
+    ("pools.studio.extraVolumes[0].name=data", "another name"),
+    ("keda.enabled=true,pools.studio.keda.minReplicas=9", "pools.studio: keda.minReplicas"),
+];
+
+#[test]
+fn a_pool_has_its_own_workers_and_scaling() {
+    if !are_installed(&["helm"]) {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let config = directory.path().join("config");
+    let render = |words, values| try_run(&mut helm(&config, words, &format!("{POOL},{values}")));
+
+    for (values, expected) in POOL_RENDERED {
+        let objects = render(TEMPLATE_POOL, values).expect(values);
+        assert!(objects.contains(expected), "{values}: no {expected} in {objects}");
+    }
+    for (values, expected) in POOL_REJECTED {
+        let error = render(TEMPLATE_POOL, values).expect_err(values);
+        assert!(error.contains(expected), "{values}: {error}");
+    }
+
+    let restoring = render(TEMPLATE_POOL, "restore.from=s3://a").unwrap();
+    assert!(!restoring.contains("atelier-pool-studio"), "{restoring}");
+    let error = render("template atelier --kube-version 1.28.0", "").unwrap_err();
+    assert!(error.contains("Kubernetes 1.29"), "{error}");
+}
 
 #[test]
 fn the_chart_passes_lint() {

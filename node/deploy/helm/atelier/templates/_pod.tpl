@@ -23,8 +23,9 @@ annotations: {{ toJson . }}
 {{- $selector := dict "matchLabels" (include "atelier.selector" . | fromYaml) -}}
 enableServiceLinks: false
 automountServiceAccountToken: false
-# Shutdown takes a few seconds, plus shutdown.pause_ms and shutdown.hold_ms.
-terminationGracePeriodSeconds: 120
+# Shutdown takes a few seconds, plus shutdown.pause_ms and shutdown.hold_ms. A voter also waits
+# for ComfyUI's clients, up to shutdown.sockets_ms.
+terminationGracePeriodSeconds: {{ eq (last .) "voter" | ternary 420 120 }}
 securityContext:
   runAsNonRoot: true
   {{- if ne (toString $user) "auto" }}
@@ -137,6 +138,11 @@ env:
 - name: ATELIER_CLUSTER_TOKEN_SECONDARY
   valueFrom:
     secretKeyRef: {name: {{ $secret }}, key: cluster_token_secondary, optional: true}
+{{- end }}
+
+{{/* Takes the name of a Secret. */}}
+{{- define "atelier.workerTokenEnv" -}}
+- {name: ATELIER_WORKER_TOKEN, valueFrom: {secretKeyRef: {name: {{ quote . }}, key: token}}}
 {{- end }}
 
 {{- define "atelier.engineEnv" -}}

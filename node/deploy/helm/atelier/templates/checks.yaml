@@ -23,8 +23,9 @@
 {{- fail "workers.volume.request is greater than workers.volume.size" -}}
 {{- end -}}
 {{- end -}}
-{{- range $name := list "voters" "workers" -}}
-{{- $role := get $values $name -}}
+{{- $roles := pick $values "voters" "workers" -}}
+{{- range $name, $pool := $values.pools }}{{ $_ := set $roles (print "pools." $name) $pool }}{{ end -}}
+{{- range $name, $role := $roles -}}
 {{- range $key, $_ := include "atelier.selector" (list $ $name) | fromYaml -}}
 {{- if hasKey ($role.podLabels | default dict) $key -}}
 {{- fail (printf "%s.podLabels cannot change %s, by which the chart selects its pods" $name $key) -}}

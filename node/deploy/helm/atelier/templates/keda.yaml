@@ -1,6 +1,5 @@
 {{- if and .Values.keda.enabled (not (.Values.restore).from) -}}
 {{- $worker := list . "worker" -}}
-{{- $keda := .Values.keda -}}
 {{- $secret := include "atelier.kedaSecret" . | quote -}}
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication
@@ -13,15 +12,26 @@ spec:
     - {parameter: ca, name: {{ $secret }}, key: ca.pem}
     - {parameter: cert, name: {{ $secret }}, key: keda.pem}
     - {parameter: key, name: {{ $secret }}, key: keda.key}
+{{- /* The empty name stands for the image workers. */}}
+{{- range $pool := prepend (keys (.Values.pools | default dict) | sortAlpha) "" }}
+{{- $component := "worker" }}
+{{- $keda := $.Values.keda }}
+{{- if $pool }}
+{{- $component = print "pool-" $pool }}
+{{- $keda = mergeOverwrite (omit $keda "slotsPerWorker") (dig $pool "keda" dict $.Values.pools) }}
+{{- if gt (int $keda.minReplicas) (int $keda.maxReplicas) }}
+{{- fail (printf "pools.%s: keda.minReplicas is greater than keda.maxReplicas" $pool) }}
+{{- end }}
+{{- end }}
 ---
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
-  name: {{ .Release.Name }}-worker
-  labels: {{- include "atelier.labels" $worker | nindent 4 }}
+  name: {{ $.Release.Name }}-{{ $component }}
+  labels: {{- include "atelier.labels" (list $ $component) | nindent 4 }}
 spec:
   scaleTargetRef:
-    name: {{ .Release.Name }}-worker
+    name: {{ $.Release.Name }}-{{ $component }}
   minReplicaCount: {{ $keda.minReplicas }}
   maxReplicaCount: {{ $keda.maxReplicas }}
   pollingInterval: {{ $keda.pollingSeconds }}
@@ -37,14 +47,15 @@ spec:
       # Workers = ephemeral_slots_needed / targetValue, rounded up.
       metricType: AverageValue
       metadata:
-        url: https://{{ .Release.Name }}.{{ .Release.Namespace }}.svc:7860/api/v1/scaling
+        url: https://{{ $.Release.Name }}.{{ $.Release.Namespace }}.svc:7860/api/v1/scaling{{ with $pool }}?pool={{ . }}{{ end }}
         format: json
         # A GJSON path that finds nothing in a stale signal. KEDA then keeps the number of workers.
         valueLocation: '[@this].#(stale==~false).ephemeral_slots_needed'
-        targetValue: {{ $keda.slotsPerWorker | default (max 1 .Values.workers.gpus) | quote }}
+        targetValue: {{ $keda.slotsPerWorker | default ($pool | empty | ternary (max 1 $.Values.workers.gpus) 1) | quote }}
         # Since 2.18, KEDA ignores `ca` without the mode tls, and that mode requires a client
         # certificate. Atelier's HTTP port never asks for it.
         authMode: bearer,tls
       authenticationRef:
-        name: {{ .Release.Name }}-worker
+        name: {{ $.Release.Name }}-worker
+{{- end }}
 {{- end }}

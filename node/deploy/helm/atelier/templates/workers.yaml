@@ -46,7 +46,7 @@ spec:
           {{- include "atelier.probes" (empty $token | ternary "HTTPS" "HTTP") | nindent 10 }}
           {{- $credential := include "atelier.tokenEnv" . }}
           {{- with $token }}
-          {{- $credential = printf "- {name: ATELIER_WORKER_TOKEN, valueFrom: {secretKeyRef: {name: %q, key: token}}}" . }}
+          {{- $credential = include "atelier.workerTokenEnv" . }}
           {{- end }}
           {{- $env := printf "%s\n%s" $credential (include "atelier.engineEnv" $role) }}
           {{- include "atelier.env" (list $env $workers) | nindent 10 }}
