@@ -165,6 +165,18 @@ fn the_dashboard_asks_in_valid_promql() {
     promtool(&["check", "rules", &file.display().to_string()], "");
 }
 
+#[test]
+fn the_dashboard_shows_each_pool() {
+    let shipped = fs::read(Path::new(SHIPPED).join("grafana.json")).unwrap();
+    let dashboard: Value = serde_json::from_slice(&shipped).unwrap();
+    let queries = expressions(&dashboard);
+    for name in ["queue_depth", "jobs_running", "slots_ready", "queue_oldest_age_seconds"] {
+        // Every node reports the whole pool, so a sum would count it several times.
+        let expected = format!("max by (pool) (atelier_pool_{name}{{");
+        assert!(queries.iter().any(|query| query.starts_with(&expected)), "no {expected}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_hears_of_a_peer_that_was_killed() {
     if let Some(name) = missing() {
