@@ -1,6 +1,7 @@
 //! Runs a pool's jobs on a server with OpenAI's image API.
 //!
-//! An attempt is one request, and closing its connection cancels it.
+//! Cancelling an attempt closes its connection. SGLang and stable-diffusion.cpp finish the request
+//! anyway, and so does vLLM-Omni for an edit. The next request then waits on the server.
 
 mod request;
 mod response;
@@ -20,6 +21,7 @@ use atelier_proto::client::v1 as wire;
 use atelier_state::Warning;
 use atelier_state::blame::Cause;
 use atelier_state::registry::PROBE_PROMPTS;
+use atelier_state::warning::bounded;
 use reqwest::StatusCode;
 use reqwest::header::RETRY_AFTER;
 use std::sync::Arc;
@@ -83,11 +85,40 @@ impl Images {
             let text = format!("this node cannot run {} jobs", work.kind);
             return Err(EngineError::Refused(text).into());
         };
-        let outputs = self.request(job.clone(), work.inputs.clone()).await?;
+        let outputs = self.request_all(job.clone(), &work.inputs).await?;
         self.example.send_replace((job, work.inputs));
         Ok(outputs)
     }
 
+    /// Requests the remaining images until the job has all: stable-diffusion.cpp returns at most 8.
+    async fn request_all(
+        &self,
+        mut job: wire::PoolImages,
+        inputs: &Inputs,
+    ) -> Result<Vec<Output>, WorkError> {
+        let mut outputs: Vec<Output> = Vec::new();
+        loop {
+            let batch = self.request(job.clone(), inputs.clone()).await?;
+            let count = batch.len() as u32;
+            outputs.extend(batch);
+
+            let rest = job.image.get_or_insert_default();
+            if count >= rest.images {
+                break;
+            }
+            rest.images -= count;
+            rest.seed = rest.seed.wrapping_add(u64::from(count));
+        }
+
+        let warnings = bounded(outputs.iter().flat_map(|output| output.warnings.clone()));
+        for (index, output) in (0..).zip(&mut outputs) {
+            output.image = index;
+            output.warnings.clone_from(&warnings);
+        }
+        Ok(outputs)
+    }
+
+    /// Returns at least one of the job's images.
     async fn request(
         &self,
         job: wire::PoolImages,

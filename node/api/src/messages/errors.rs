@@ -18,7 +18,8 @@ crate::message_catalog! {
         "\"{pool}\" is a pool, which this API cannot use; name it as the model of \
          /v1/images/generations, or as the model_version of /api/v1/jobs";
     pub(crate) pool_field_unsupported(field, pool) =
-        "{field}: the pool \"{pool}\" cannot apply this; leave it out, or use the built-in model";
+        "{field}: this is not sent to the servers of the pool \"{pool}\"; leave it out, or use the \
+         built-in model";
     pub(crate) pool_scale_out_of_range(field, value, max) = "{field} {value}: expected 0 to {max}";
     pub(crate) pool_size_incomplete() =
         "a pool needs both width and height, or neither for the server's default size";

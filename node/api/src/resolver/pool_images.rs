@@ -96,7 +96,9 @@ impl Resolver {
     }
 }
 
-/// Lists what no server of a pool would apply, and without which the result would be another one.
+/// Lists what a pool's servers are not sent, and without which the result would be another one.
+///
+/// SGLang and vLLM-Omni do take a LoRA, but as a path on the server, which no client may choose.
 fn faults(request: &GenerateRequest) -> Vec<Message> {
     let (image, pool) = (&request.image, &request.job.model_version);
     let unsupported = [

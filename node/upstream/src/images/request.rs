@@ -40,7 +40,7 @@ impl Request {
     /// Declines a job that this kind of server cannot run.
     pub(super) fn new(
         target: Arc<Target>,
-        job: wire::PoolImages,
+        mut job: wire::PoolImages,
         inputs: &Inputs,
     ) -> Result<Request, WorkError> {
         let (image, dialect) = (job.image.clone().unwrap_or_default(), target.dialect);
@@ -51,6 +51,9 @@ impl Request {
         }
         let size = Some((image.width, image.height)).filter(|size| size.0 > 0 && size.1 > 0);
         let images = image.images.max(1);
+        if target.is_z_image() {
+            convert_z_image_guidance(&mut job, dialect);
+        }
         let sampling = sampling_fields(&image, &job);
         if dialect == Dialect::Sglang && sampling.contains_key("strength") {
             let text = "strength was ignored: SGLang does not have it".to_owned();
@@ -93,6 +96,24 @@ impl Request {
     }
 }
 
+/// Moves a job's only scale to the field that the server applies to Z-Image.
+///
+/// Z-Image's `guidance_scale` is off at 0, whereas a true CFG scale, which is the only kind that
+/// stable-diffusion.cpp has, is off at 1.
+fn convert_z_image_guidance(job: &mut wire::PoolImages, dialect: Dialect) {
+    match (dialect, job.guidance_scale, job.true_cfg_scale) {
+        (Dialect::SdCpp, Some(guidance), None) => {
+            job.guidance_scale = None;
+            job.true_cfg_scale = Some(guidance + 1.0);
+        }
+        (Dialect::Sglang | Dialect::VllmOmni, None, Some(cfg)) => {
+            job.guidance_scale = Some((cfg - 1.0).max(0.0));
+            job.true_cfg_scale = None;
+        }
+        _ => {}
+    }
+}
+
 /// Returns the fields that OpenAI's own API lacks. What the job leaves open is the server's choice.
 fn sampling_fields(image: &wire::TextToImage, job: &wire::PoolImages) -> Map<String, Value> {
     let negative = image.guidance.as_ref().map(|it| &it.negative_prompt);
@@ -120,7 +141,7 @@ fn sd_cpp_block(fields: &Map<String, Value>) -> Result<String, WorkError> {
         Some(cfg) => (Some(cfg), field("guidance_scale")),
         None => (field("guidance_scale"), None),
     };
-    // Elsewhere any scale up to 1 turns guidance off. Here 0 would turn the prompt off.
+    // Clients send 0 to turn guidance off, but here it would turn the prompt off.
     let cfg = cfg.and_then(|it| it.as_f64()).map(|scale| json!(scale.max(1.0)));
     let guidance = present([("txt_cfg", cfg), ("distilled_guidance", distilled)]);
     let steps = field("num_inference_steps");

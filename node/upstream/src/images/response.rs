@@ -34,7 +34,7 @@ pub(super) fn outputs(body: &[u8], request: &Request) -> Result<Vec<Output>, Wor
         failed(format!("the upstream's response has no images in data[].b64_json: {error}"))
     })?;
     let (got, wanted) = (response.data.len(), request.images);
-    if got != wanted {
+    if !(1..=wanted).contains(&got) {
         return Err(failed(format!("the upstream returned {got} images instead of {wanted}")));
     }
     let (mut warnings, mut images) = (request.warnings.clone(), Vec::new());

@@ -22,6 +22,13 @@ pub(crate) struct Target {
     pub(super) headers: HeaderMap,
 }
 
+impl Target {
+    /// Returns whether the weights are named as Z-Image's. No server reports the architecture.
+    pub(super) fn is_z_image(&self) -> bool {
+        self.label.to_ascii_lowercase().replace(['-', '_'], "").contains("zimage")
+    }
+}
+
 /// The programs whose requests differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {

@@ -71,6 +71,13 @@ fn masked() -> wire::PoolImages {
     job(|image| image.source = Some(source))
 }
 
+/// Returns the arguments in the prompt of a request to stable-diffusion.cpp.
+fn block_of(request: &Value) -> Value {
+    let prompt = request["prompt"].as_str().expect("text");
+    let (_, block) = prompt.split_once("<sd_cpp_extra_args>").expect("a block");
+    serde_json::from_str(block.trim_end_matches("</sd_cpp_extra_args>")).expect("JSON")
+}
+
 fn codes(output: &Output) -> Vec<&str> {
     output.warnings.iter().map(|it| it.code.as_str()).collect()
 }
@@ -90,10 +97,12 @@ impl Rig {
             bodies.push(body);
             std::future::ready((StatusCode::from_u16(*status).expect("valid"), reply.to_string()))
         });
+        let checkpoint = models[0]["checkpoint"].as_str().unwrap_or("flux");
+        let options = json!({ "sd_model_checkpoint": checkpoint }).to_string();
         let list = json!({ "data": models }).to_string();
         let server = Router::new()
             .route("/v1/models", get(async move || list.clone()))
-            .route("/sdapi/v1/options", get(async || r#"{"sd_model_checkpoint": "flux"}"#))
+            .route("/sdapi/v1/options", get(async move || options.clone()))
             .route("/v1/images/{operation}", generate);
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
@@ -185,6 +194,48 @@ async fn stable_diffusion_cpp_gets_one_block_which_a_prompt_cannot_change() {
         "sample_params": { "sample_steps": 8, "guidance": { "txt_cfg": 1.0 } },
     });
     assert_eq!((serde_json::from_str::<Value>(block).expect("JSON"), rest), (expected, ""));
+}
+
+#[tokio::test]
+async fn images_that_a_server_leaves_out_are_requested_with_the_next_seeds() {
+    let png = file(ImageFormat::Png);
+    let mut rest = images(&vec![png.clone(); 2]);
+    rest.1["warnings"] = json!([{ "code": "prompt_truncated", "message": "cut" }]);
+    let rig = Rig::new(sd_cpp(), vec![images(&vec![png; 8]), rest]).await;
+
+    let outputs = rig.run(job(|image| image.images = 10)).await.expect("ten images");
+
+    assert_eq!(Vec::from_iter(outputs.iter().map(|it| it.image)), Vec::from_iter(0..10_u32));
+    assert!(outputs.iter().all(|it| codes(it) == ["prompt_truncated"]));
+    assert_eq!(rig.bodies().len(), 2);
+    let last = rig.last_json();
+    assert_eq!((&last["n"], &block_of(&last)["seed"]), (&json!(2), &json!(15)));
+}
+
+#[tokio::test]
+async fn z_image_gets_the_same_guidance_on_every_server() {
+    let scaled = |guidance_scale, true_cfg_scale| wire::PoolImages {
+        guidance_scale,
+        true_cfg_scale,
+        ..job(|_| {})
+    };
+
+    for (checkpoint, guidance, cfg) in
+        [("z_image-Q8_0", 0.0, 1.0), ("z_image-Q8_0", 0.5, 1.5), ("sdxl", 7.0, 7.0)]
+    {
+        let models = json!([{ "id": "sd-cpp-local", "checkpoint": checkpoint }]);
+        let rig = Rig::new(models, one_png()).await;
+        rig.run(scaled(Some(guidance), None)).await.expect("an image");
+        let sent = block_of(&rig.last_json());
+        assert_eq!(sent["sample_params"]["guidance"], json!({ "txt_cfg": cfg }), "{checkpoint}");
+    }
+
+    let rig = Rig::new(sglang(), one_png()).await;
+    for job in [scaled(Some(0.5), None), scaled(None, Some(1.5))] {
+        rig.run(job).await.expect("an image");
+        let sent = rig.last_json();
+        assert_eq!((&sent["guidance_scale"], &sent["true_cfg_scale"]), (&json!(0.5), &Value::Null));
+    }
 }
 
 #[tokio::test]
