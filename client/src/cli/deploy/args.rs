@@ -100,6 +100,8 @@ pub(crate) enum Balancer {
         /// Serve the APIs and the web UI under this path, such as /images
         #[arg(long, value_name = "PATH", value_parser = super::proxy::path_prefix)]
         prefix: Option<String>,
+        #[command(flatten)]
+        editor: EditorArgs,
     },
     /// Print an HAProxy configuration
     Haproxy(ProxyArgs),
@@ -124,6 +126,17 @@ pub(crate) struct ProxyArgs {
     /// Where the proxy's machine has the nodes' CA certificate [default: the path of --ca]
     #[arg(long, value_name = "FILE")]
     pub(crate) ca_path: Option<PathBuf>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct EditorArgs {
+    /// Also serve the editor of the ComfyUI at this http://host:port, and queue its prompts on the cluster
+    #[arg(long, value_name = "URL", value_parser = crate::cli::address::address)]
+    pub(crate) comfy_editor: Option<String>,
+    /// Address of the editor; API keys protect only the routes of its queue
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7801")]
+    #[arg(requires = "comfy_editor")]
+    pub(crate) comfy_editor_listen: SocketAddr,
 }
 
 #[derive(Debug, clap::Args)]

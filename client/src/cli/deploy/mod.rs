@@ -61,7 +61,9 @@ async fn balancer(context: &Context, command: Balancer) -> Result<Exit, Failure>
         ca = args.ca_path.as_deref().or(ca);
     }
     let text = match &command {
-        Balancer::Nginx { args, prefix } => proxy::nginx(&backends, args, ca, prefix.as_deref())?,
+        Balancer::Nginx { args, prefix, editor } => {
+            proxy::nginx(&backends, args, ca, prefix.as_deref(), editor)?
+        }
         Balancer::Haproxy(args) => proxy::haproxy(&backends, args, ca)?,
         Balancer::Keepalived(args) => keepalived::render(&backends, args, ca.is_some()).await?,
         Balancer::Gdnsd { listen } => gdnsd::render(&backends, *listen, ca.is_some()).await?,

@@ -1,8 +1,9 @@
 //! The configurations of nginx and HAProxy.
 
+use std::net::SocketAddr;
 use std::path::Path;
 
-use super::args::ProxyArgs;
+use super::args::{EditorArgs, ProxyArgs};
 use super::backend::Backend;
 use super::ca::SHARED_NAME;
 use crate::cli::failure::{Exit, Failure};
@@ -14,15 +15,29 @@ pub(super) fn nginx(
     args: &ProxyArgs,
     ca: Option<&Path>,
     prefix: Option<&str>,
+    editor: &EditorArgs,
 ) -> Result<String, Failure> {
-    let listen = match args.listen_pem.as_deref().map(plain_path).transpose()? {
-        None => args.listen.to_string(),
-        Some(pem) => format!(
-            "{} ssl;\n        ssl_certificate {pem};\n        ssl_certificate_key {pem};\n        \
-             ssl_protocols TLSv1.2 TLSv1.3",
-            args.listen
-        ),
+    let pem = args.listen_pem.as_deref().map(plain_path).transpose()?;
+    let https = pem.map(|pem| {
+        format!(
+            " ssl;\n        ssl_certificate {pem};\n        ssl_certificate_key {pem};\n        \
+             ssl_protocols TLSv1.2 TLSv1.3"
+        )
+    });
+    let server = |address: SocketAddr, routes: &str| {
+        include_str!("nginx-server.conf")
+            .replace("{{listen}}", &format!("{address}{}", https.as_deref().unwrap_or_default()))
+            .replace("{{routes}}", routes)
     };
+
+    let mut servers = vec![server(args.listen, &prefix.map(strip_prefix).unwrap_or_default())];
+    if let Some(url) = &editor.comfy_editor {
+        let address = editor.comfy_editor_listen;
+        check_editor_address(address, args.listen)?;
+        let routes = include_str!("nginx-editor.conf").replace("{{editor}}", url);
+        servers.push(server(address, &routes));
+    }
+
     let verify = ca.map(plain_path).transpose()?.map(|ca| {
         format!(
             "        # nginx expects one name in the certificates of all nodes.\n        \
@@ -30,16 +45,28 @@ pub(super) fn nginx(
              proxy_ssl_trusted_certificate {ca};\n        proxy_ssl_protocols TLSv1.2 TLSv1.3;\n"
         )
     });
-    let servers = |options: &str| {
+    let nodes = |options: &str| {
         lines(backends, |it| format!("        server {} {options}{};", it.address(), backup(it)))
     };
     Ok(include_str!("nginx.conf")
-        .replace("{{listen}}", &listen)
+        .replace("{{servers}}", &servers.join("\n"))
         .replace("{{scheme}}", if ca.is_some() { "https" } else { "http" })
-        .replace("{{prefix}}", &prefix.map(strip_prefix).unwrap_or_default())
         .replace("{{verify}}", &verify.unwrap_or_default())
-        .replace("{{entrances}}", &servers("fail_timeout=5s"))
-        .replace("{{nodes}}", &servers("max_fails=0")))
+        .replace("{{entrances}}", &nodes("fail_timeout=5s"))
+        .replace("{{nodes}}", &nodes("max_fails=0")))
+}
+
+/// Refuses the port of the web UI, which is at `/` too, and warns if the editor is exposed.
+fn check_editor_address(editor: SocketAddr, proxy: SocketAddr) -> Result<(), Failure> {
+    if editor.port() == proxy.port() {
+        let what = format!("the editor and the proxy cannot share the port {}", proxy.port());
+        return Err(Failure::new(Exit::Usage, what).hint("choose another --comfy-editor-listen"));
+    }
+
+    if !editor.ip().is_loopback() {
+        note("warning: API keys do not protect the editor's ComfyUI; restrict who can reach it");
+    }
+    Ok(())
 }
 
 /// Returns the nginx directives that serve only the paths under a prefix, and remove it.

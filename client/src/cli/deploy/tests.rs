@@ -7,7 +7,7 @@ use std::path::Path;
 
 use atelier_client::Member;
 
-use super::args::{KeepalivedArgs, ProxyArgs};
+use super::args::{EditorArgs, KeepalivedArgs, ProxyArgs};
 use super::{backend, gdnsd, keepalived, proxy};
 use crate::cli::fixtures;
 
@@ -16,6 +16,9 @@ const LISTEN: &ProxyArgs = &ProxyArgs {
     listen_pem: None,
     ca_path: None,
 };
+
+const NO_EDITOR: &EditorArgs =
+    &EditorArgs { comfy_editor: None, comfy_editor_listen: LISTEN.listen };
 
 fn member(node: u64, labels: &[(&str, &str)]) -> Member {
     let labels =
@@ -34,7 +37,8 @@ fn the_shipped_nginx_configuration_is_the_one_generated_for_the_demo() {
         address: format!("http://127.0.0.1:{}", 7851 + 10 * node),
         ..member(node, &[])
     });
-    let generated = proxy::nginx(&backend::of(&demo, None).unwrap(), LISTEN, None, None).unwrap();
+    let generated =
+        proxy::nginx(&backend::of(&demo, None).unwrap(), LISTEN, None, None, NO_EDITOR).unwrap();
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/deploy/nginx.conf");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &generated).unwrap();
@@ -67,7 +71,7 @@ async fn a_region_name_stays_in_its_comment() {
     let members = [1, 2].map(|node| member(node, &[("region", region)]));
     let backends = backend::of(&members, Some(region)).unwrap();
     for text in [
-        proxy::nginx(&backends, LISTEN, None, None),
+        proxy::nginx(&backends, LISTEN, None, None, NO_EDITOR),
         proxy::haproxy(&backends, LISTEN, None),
         keepalived::render(&backends, &vip(1, &[]), false).await,
         gdnsd::render(&backends, None, false).await,
@@ -86,7 +90,7 @@ fn an_invalid_address_or_path_is_rejected() {
     }
     let backends = backend::of(&[member(1, &[])], None).unwrap();
     assert!(proxy::haproxy(&backends, LISTEN, Some(Path::new("/a b"))).is_err());
-    assert!(proxy::nginx(&backends, LISTEN, Some(Path::new("/a;b")), None).is_err());
+    assert!(proxy::nginx(&backends, LISTEN, Some(Path::new("/a;b")), None, NO_EDITOR).is_err());
 }
 
 #[test]
@@ -95,7 +99,7 @@ fn proxies_verify_tls_nodes_and_can_serve_https() {
     let args =
         ProxyArgs { listen: LISTEN.listen, listen_pem: Some("/proxy.pem".into()), ca_path: None };
     let ca = Some(Path::new("/ca.pem"));
-    let nginx = proxy::nginx(&backends, &args, ca, None).unwrap();
+    let nginx = proxy::nginx(&backends, &args, ca, None, NO_EDITOR).unwrap();
     for line in ["7800 ssl;", "proxy_ssl_verify on;", "proxy_ssl_trusted_certificate /ca.pem;"] {
         assert!(nginx.contains(line), "{line}");
     }
@@ -103,6 +107,29 @@ fn proxies_verify_tls_nodes_and_can_serve_https() {
     let haproxy = proxy::haproxy(&backends, &args, ca).unwrap();
     assert!(haproxy.contains("7800 ssl crt /proxy.pem"), "{haproxy}");
     assert!(haproxy.contains("verify required ca-file /ca.pem"), "{haproxy}");
+}
+
+#[test]
+fn the_editor_has_a_port_of_its_own_without_the_prefix() {
+    let backends = backend::of(&[member(1, &[])], None).unwrap();
+    let args =
+        ProxyArgs { listen: LISTEN.listen, listen_pem: Some("/proxy.pem".into()), ca_path: None };
+    let nginx = |port: u16| {
+        let editor = EditorArgs {
+            comfy_editor: Some("http://10.0.0.9:8188".to_owned()),
+            comfy_editor_listen: SocketAddr::new(LISTEN.listen.ip(), port),
+        };
+        proxy::nginx(&backends, &args, None, Some("/images"), &editor)
+    };
+
+    let text = nginx(7801).unwrap();
+    let (api, editor) = text.split_once("listen 127.0.0.1:7801 ssl;").unwrap();
+    assert!(api.contains("X-Forwarded-Prefix /images;") && !api.contains(":8188"), "{api}");
+    assert!(editor.contains("proxy_pass http://10.0.0.9:8188;"), "{editor}");
+    assert!(editor.contains("proxy_pass http://$node;"), "{editor}");
+    assert!(!editor.contains("/images") && !text.contains("{{"), "{editor}");
+
+    assert!(nginx(7800).unwrap_err().what.contains("cannot share the port"));
 }
 
 #[tokio::test]
