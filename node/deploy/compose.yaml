@@ -10,8 +10,8 @@ x-node: &node
   command: [atelierd, start]
   init: true
   restart: unless-stopped
-  # Shutdown takes a few seconds, plus up to shutdown.hold_ms.
-  stop_grace_period: 2m
+  # Shutdown takes a few seconds, plus up to shutdown.sockets_ms and shutdown.hold_ms.
+  stop_grace_period: 450s
 
 x-environment: &environment
   ATELIER_CLUSTER: studio

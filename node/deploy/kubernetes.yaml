@@ -68,8 +68,8 @@ spec:
     spec:
       # The node ignores the Services' ATELIER_* variables, but 0.2.0 and earlier reject them.
       enableServiceLinks: false
-      # Shutdown takes a few seconds, plus the pause below and shutdown.hold_ms.
-      terminationGracePeriodSeconds: 120
+      # Shutdown takes a few seconds, plus the pause below, shutdown.sockets_ms and shutdown.hold_ms.
+      terminationGracePeriodSeconds: 450
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:

@@ -36,6 +36,7 @@ use atelier_state::{CancelCause, Digest, JobId, LogIndex};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use tokio::sync::watch as channel;
 use tonic::Status;
 use wait::Waits;
@@ -52,6 +53,8 @@ pub struct Jobs {
     progress: ProgressFollower,
     checkpoints: Arc<Checkpoints>,
     awaited: Arc<AwaitedJobs>,
+    /// The waiters of [`Jobs::prompt_waiter`].
+    followed_prompts: AtomicUsize,
     clock: Arc<dyn Clock>,
     leaving: channel::Receiver<bool>,
     closing: channel::Receiver<bool>,
@@ -68,6 +71,7 @@ impl Jobs {
             progress: common.parts.progress.clone(),
             checkpoints: common.parts.checkpoints.clone(),
             awaited: common.parts.awaited.clone(),
+            followed_prompts: AtomicUsize::new(0),
             clock: common.parts.clock.clone(),
             leaving: common.parts.leaving.clone(),
             closing: common.parts.closing.clone(),

@@ -114,6 +114,8 @@ pub struct Config {
     pub pool: PoolKeys,
     /// How the peer leaves.
     pub shutdown: Shutdown,
+    /// Milliseconds for which a shutdown waits for the prompts of ComfyUI's WebSockets.
+    pub shutdown_sockets_ms: u64,
     /// The object storage; `None` if no key of `[storage]` is set.
     pub storage: Option<StorageSettings>,
     /// Copies that outlive this peer's machine.
@@ -391,6 +393,7 @@ impl Default for Config {
             is_int8: false,
             pool: PoolKeys::default(),
             shutdown: Shutdown { pause_ms: 0, hold_ms: 20_000 },
+            shutdown_sockets_ms: 300_000,
             storage: None,
             backup: BackupSettings::default(),
         }

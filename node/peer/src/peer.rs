@@ -96,6 +96,7 @@ pub struct Peer {
     given_up: watch::Receiver<Option<String>>,
     liveness: Arc<LivenessTable>,
     shutdown: Shutdown,
+    shutdown_sockets_ms: u64,
     servers: Servers,
 }
 
@@ -171,6 +172,7 @@ impl Peer {
             given_up,
             liveness: shared.liveness,
             shutdown: shared.config.shutdown,
+            shutdown_sockets_ms: shared.config.shutdown_sockets_ms,
             servers,
         })
     }

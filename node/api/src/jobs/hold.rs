@@ -11,6 +11,7 @@ use atelier_proto::client::v1 as wire;
 use atelier_state::{CancelCause, Job, State};
 use futures_util::StreamExt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -36,6 +37,8 @@ pub struct JobWaiter {
     told: bool,
     /// Which repetition of a call it is, from 1; 0: it is none.
     tries: u32,
+    /// It counts in [`Jobs::has_followed_prompts`].
+    is_prompt: bool,
 }
 
 impl Jobs {
@@ -43,7 +46,22 @@ impl Jobs {
     /// before its end, where that is asked for.
     pub fn waiter(self: &Arc<Self>, job_id: &str, cancels: bool) -> JobWaiter {
         self.awaited.lock().enter(job_id, cancels);
-        JobWaiter { jobs: self.clone(), job_id: job_id.to_owned(), told: false, tries: 0 }
+        let job_id = job_id.to_owned();
+        JobWaiter { jobs: self.clone(), job_id, told: false, tries: 0, is_prompt: false }
+    }
+
+    /// Notes that a ComfyUI socket follows a prompt. A socket that closes cancels nothing.
+    pub(crate) fn prompt_waiter(self: &Arc<Self>, job_id: &str) -> JobWaiter {
+        let mut waiter = self.waiter(job_id, false);
+        waiter.told();
+        waiter.is_prompt = true;
+        self.followed_prompts.fetch_add(1, Ordering::Relaxed);
+        waiter
+    }
+
+    /// Returns whether a ComfyUI socket on this node follows an unfinished prompt.
+    pub fn has_followed_prompts(&self) -> bool {
+        self.followed_prompts.load(Ordering::Relaxed) > 0
     }
 
     /// Has a repeated call take over the first of some jobs that is no other call's.
@@ -66,7 +84,7 @@ impl Jobs {
             job
         };
         let job_id = job.job_id.clone();
-        let waiter = JobWaiter { jobs: self.clone(), job_id, told: false, tries };
+        let waiter = JobWaiter { jobs: self.clone(), job_id, told: false, tries, is_prompt: false };
         Some((job, waiter))
     }
 
@@ -187,6 +205,10 @@ impl JobWaiter {
 
 impl Drop for JobWaiter {
     fn drop(&mut self) {
+        if self.is_prompt {
+            self.jobs.followed_prompts.fetch_sub(1, Ordering::Relaxed);
+        }
+
         // Where the peer leaves its clients are sent elsewhere, and find their jobs there.
         let told = self.told || self.jobs.requests.is_leaving();
         let left = self.jobs.awaited.lock().leave(&self.job_id, told);

@@ -43,8 +43,22 @@ impl Peer {
         // whoever is needed ends later.
         let (clock, front) = (self.clock.as_ref(), &self.servers.front);
         let hold = Duration::from_millis(self.shutdown.hold_ms);
-        let deadline = clock.now() + hold;
+        let begun = clock.now();
         self.tasks.stop_with_grace(Stage::Worker, hold).await;
+
+        // ComfyUI's clients do not reconnect. Once their prompts end, they still need the hold to
+        // read the history and the files.
+        let mut deadline = begun + hold;
+        let awaits_prompts = || {
+            let can_finish = || others_draw(&self.raft) && others_serve(&self.raft);
+            front.gateway.jobs.has_followed_prompts() && can_finish()
+        };
+        if awaits_prompts() {
+            tracing::info!("waiting up to shutdown.sockets_ms for the prompts of open WebSockets");
+            let limit = begun + Duration::from_millis(self.shutdown_sockets_ms);
+            stay(clock, limit, awaits_prompts).await;
+            deadline = clock.now() + hold;
+        }
 
         // Our own clients go on at another peer at once. Those of the dialects know one address, and repeat no stream.
         let is_relaying = || !front.gateway.served.relays().is_empty();
@@ -109,4 +123,11 @@ fn others_draw(raft: &RaftNode) -> bool {
     let own = raft.status().borrow().node;
     let state = raft.view_handle().state();
     state.nodes().any(|(id, node)| id != own && node.is_open() && node.slots > 0)
+}
+
+/// Returns whether workers have another node to use, since this one now refuses them.
+fn others_serve(raft: &RaftNode) -> bool {
+    let own = raft.status().borrow().node;
+    let state = raft.view_handle().state();
+    state.nodes().any(|(id, node)| id != own && !node.witness && !state.is_ephemeral(id))
 }

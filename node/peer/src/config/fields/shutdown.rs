@@ -21,4 +21,13 @@ pub(super) const FIELDS: &[Field] = &[
          jobs finish, and keeps HTTP requests open for images that other nodes are generating.\n\
          Allow for it in the service manager's stop timeout."
     ),
+    number!(
+        "shutdown.sockets_ms",
+        0..=3_600_000,
+        " ms",
+        shutdown_sockets_ms,
+        "How long a node that is shutting down stays while a ComfyUI WebSocket follows a waiting or\n\
+         running prompt. shutdown.hold_ms begins after that, so allow for both in the service\n\
+         manager's stop timeout."
+    ),
 ];

@@ -58,7 +58,8 @@ fn three_peers_start_by_the_manifest_for_kubernetes() {
             );
         }
         let grace_s: u64 = values("terminationGracePeriodSeconds")[0].parse().expect("seconds");
-        let waits_ms = config.shutdown.pause_ms + config.shutdown.hold_ms;
+        let waits_ms =
+            config.shutdown.pause_ms + config.shutdown_sockets_ms + config.shutdown.hold_ms;
         assert!(grace_s >= 60 + waits_ms / 1_000, "it is killed while it leaves");
     }
     // One whose volume was lost.

@@ -99,6 +99,72 @@ async fn calls_are_held_no_longer_than_configured_and_not_where_nobody_else_draw
     }
 }
 
+/// Submits a prompt that no server takes. The task returns all that its WebSocket receives.
+async fn followed_at(one: &Running) -> JoinHandle<String> {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let state = || one.peer.raft().view().borrow().state.clone();
+    let drawing = || state().nodes().filter(|(_, node)| node.slots > 0).count();
+    until("all draw", || state().features() == FEATURES && drawing() == 3).await;
+
+    let prompt = r#"{"prompt": {"1": {"class_type": "SaveImage"}}, "client_id": "me"}"#;
+    for (call, body) in
+        [("PUT /api/v1/pools/studio", r#"{"protocol": "comfyui"}"#), ("POST /prompt", prompt)]
+    {
+        let response = ask(door_of(one), call, body).await;
+        assert!(response.starts_with("HTTP/1.1 20"), "{response}");
+    }
+
+    let handshake = "GET /ws?clientId=me HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\n\
+                     Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+                     Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+    let mut socket = tokio::net::TcpStream::connect(door_of(one)).await.expect("it listens");
+    socket.write_all(handshake.as_bytes()).await.expect("it takes the request");
+    let jobs = &one.peer.servers.front.gateway.jobs;
+    until("the socket follows the prompt", || jobs.has_followed_prompts()).await;
+
+    tokio::spawn(async move {
+        let mut received = Vec::new();
+        socket.read_to_end(&mut received).await.expect("the node closes it");
+        String::from_utf8_lossy(&received).into_owned()
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_stays_for_the_prompt_of_a_socket_and_then_for_its_history() {
+    let data = TempDir::new().expect("a directory");
+    let mut running = cluster(&data, 3).await;
+    let mut leaves = running.remove(leader(&running));
+    leaves.peer.shutdown.hold_ms = 3_000;
+    let door = door_of(&leaves);
+    let mut socket = followed_at(&leaves).await;
+
+    let client = async {
+        let beyond_hold = Duration::from_secs(4);
+        tokio::time::timeout(beyond_hold, &mut socket).await.expect_err("it stays open");
+        let refused = ask(door, "POST /api/v1/jobs", r#"{"prompt": "a cat"}"#).await;
+        assert!(refused.starts_with("HTTP/1.1 503"), "{refused}");
+
+        ask(door_of(&running[0]), "POST /interrupt", "{}").await;
+        let events = socket.await.expect("it has ended");
+        assert!(events.contains("execution_interrupted"), "{events}");
+        let history = ask(door, "GET /history", "").await;
+        assert!(history.starts_with("HTTP/1.1 200"), "{history}");
+    };
+    tokio::join!(stop(leaves), client);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_socket_is_held_no_longer_than_configured() {
+    let data = TempDir::new().expect("a directory");
+    let mut running = cluster(&data, 3).await;
+    let mut leaves = running.remove(leader(&running));
+    leaves.peer.shutdown.hold_ms = 100;
+    leaves.peer.shutdown_sockets_ms = 100;
+    let _socket = followed_at(&leaves).await;
+
+    stop(leaves).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_for_raft_that_never_end_are_bounded_and_keep_no_other_machine_out() {
     const BYTES: u32 = 8 << 20;
