@@ -136,4 +136,6 @@ pub use uploaded_image::UploadedImage;
 pub use watch::Watch;
 pub use webhooks::{WEBHOOKS_LEVEL, WebhookInfo, WebhookSecret, WebhookState};
 pub use workers::{EphemeralWorker, NewWorkerToken, WORKER_TOKENS_LEVEL, WorkerToken};
-pub use workflow::{WorkflowFile, WorkflowInfo, WorkflowOutputs, WorkflowRequest, WorkflowText};
+pub use workflow::{
+    FileReader, WorkflowFile, WorkflowInfo, WorkflowOutputs, WorkflowRequest, WorkflowText,
+};

@@ -22,7 +22,7 @@ use crate::job_info::JobInfo;
 use crate::pools::POOLS;
 use crate::types::{Accepted, Event, Stage};
 
-pub use outputs::{WorkflowFile, WorkflowInfo, WorkflowOutputs, WorkflowText};
+pub use outputs::{FileReader, WorkflowFile, WorkflowInfo, WorkflowOutputs, WorkflowText};
 pub use request::WorkflowRequest;
 
 /// How often one submission uploads its inputs. Then NOT_FOUND is its outcome.

@@ -187,6 +187,9 @@ struct UpstreamFlags {
     /// ComfyUI's directory, in which the files of finished jobs are deleted (engine.upstream_dir).
     #[arg(long, value_name = "DIR")]
     upstream_dir: Option<String>,
+    /// A file with the key for ComfyUI's paid API nodes (engine.comfy_org_key_file).
+    #[arg(long, value_name = "FILE")]
+    comfy_org_key_file: Option<String>,
 }
 
 /// The flags that `start`, `worker` and `plan` share.
@@ -433,6 +436,7 @@ impl UpstreamFlags {
             ("--protocol", "engine.protocol", &self.protocol),
             ("--serves", "engine.serves", &self.serves),
             ("--upstream-dir", "engine.upstream_dir", &self.upstream_dir),
+            ("--comfy-org-key-file", "engine.comfy_org_key_file", &self.comfy_org_key_file),
         ];
         flags.into_iter().filter_map(setting).collect()
     }

@@ -1,8 +1,11 @@
 //! What a job says about its workflow, and what the workflow has produced.
 
 use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::ops::Range;
 
 use atelier_proto::client::v1 as wire;
+use atelier_workflow::packing::PackedFile;
 use atelier_workflow::{MANIFEST_BYTES_MAX, Manifest};
 
 use super::file_name;
@@ -10,6 +13,9 @@ use crate::client::Client;
 use crate::error::{ArtifactError, Error};
 use crate::job_info::JobInfo;
 use crate::types::Artifact;
+
+/// The stored artifacts that hold a file, and its bytes in each.
+type Pieces = Vec<(Artifact, Range<usize>)>;
 
 /// The workflow of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +45,7 @@ pub struct WorkflowOutputs {
     pub json: String,
 }
 
-/// A file that a workflow has produced. [`Client::artifact`] downloads it.
+/// A file that a workflow has produced. [`FileReader::copy`] downloads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WorkflowFile {
@@ -50,8 +56,43 @@ pub struct WorkflowFile {
     pub node: String,
     /// Whether it is a result, and no preview.
     pub is_saved: bool,
-    /// Its digest, length and media type.
+    /// Its digest, length and media type. [`Client::artifact`] finds it, unless the result has more
+    /// than 64 files, or one above 64 MiB.
     pub artifact: Artifact,
+    pieces: Pieces,
+}
+
+/// Downloads the files of workflows. It holds one artifact at a time, which the next file may share.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct FileReader<'a> {
+    client: &'a Client,
+    last: Option<(Artifact, Vec<u8>)>,
+}
+
+impl FileReader<'_> {
+    /// Writes a file's content. The inner result is that of `writer`.
+    ///
+    /// # Errors
+    /// As [`Client::artifact`].
+    pub async fn copy(
+        &mut self,
+        file: &WorkflowFile,
+        writer: &mut (impl Write + Send),
+    ) -> Result<io::Result<()>, ArtifactError> {
+        for (artifact, range) in &file.pieces {
+            let bytes = match self.last.take().filter(|(last, _)| last == artifact) {
+                Some((_, bytes)) => bytes,
+                None => self.client.artifact(artifact).await?,
+            };
+            let short = || Error::Malformed { what: "a file exceeds its artifact".to_owned() };
+            if let Err(error) = writer.write_all(bytes.get(range.clone()).ok_or_else(short)?) {
+                return Ok(Err(error));
+            }
+            self.last = Some((artifact.clone(), bytes));
+        }
+        Ok(Ok(()))
+    }
 }
 
 /// A text that a node of a workflow has output.
@@ -92,12 +133,18 @@ impl Client {
         })?;
         Ok(outputs(&manifest, &job.artifacts))
     }
+
+    /// Returns a reader for the files of [`Client::workflow_outputs`].
+    pub fn file_reader(&self) -> FileReader<'_> {
+        FileReader { client: self, last: None }
+    }
 }
 
 fn outputs(manifest: &Manifest, artifacts: &[Artifact]) -> WorkflowOutputs {
     let (mut files, mut taken) = (Vec::new(), BTreeSet::new());
-    for (index, artifact) in artifacts.iter().enumerate() {
-        let reported = manifest.files.get(index);
+    let results = manifest.results();
+    for (index, (artifact, pieces)) in contents(manifest, artifacts).into_iter().enumerate() {
+        let reported = results.get(index);
         let name = reported.map_or("", |file| file.filename.as_str());
         let (mut stem, extension) = file_name::parts(name, &artifact.media_type);
         while !taken.insert(format!("{stem}.{extension}").to_lowercase()) {
@@ -107,7 +154,8 @@ fn outputs(manifest: &Manifest, artifacts: &[Artifact]) -> WorkflowOutputs {
             name: format!("{stem}.{extension}"),
             node: reported.map(|file| file.node.clone()).unwrap_or_default(),
             is_saved: reported.is_none_or(|file| file.is_saved()),
-            artifact: artifact.clone(),
+            artifact,
+            pieces,
         });
     }
     let mut texts = Vec::new();
@@ -119,4 +167,19 @@ fn outputs(manifest: &Manifest, artifacts: &[Artifact]) -> WorkflowOutputs {
     }
     let json = serde_json::to_string(&manifest.outputs).expect("its keys are strings");
     WorkflowOutputs { files, texts, json }
+}
+
+/// Describes each file of a result, and where it is stored.
+fn contents(manifest: &Manifest, artifacts: &[Artifact]) -> Vec<(Artifact, Pieces)> {
+    if manifest.packed.is_empty() {
+        let whole = |it: &Artifact| (it.clone(), vec![(it.clone(), 0..it.bytes as usize)]);
+        return artifacts.iter().map(whole).collect();
+    }
+    let describe = |file: &PackedFile| {
+        let (digest, media_type) = (file.digest.clone(), file.media_type.clone());
+        let pieces = file.pieces(0..file.bytes).into_iter();
+        let pieces = pieces.filter_map(|(part, range)| Some((artifacts.get(part)?.clone(), range)));
+        (Artifact { digest, bytes: file.bytes, media_type }, pieces.collect())
+    };
+    manifest.packed.iter().map(describe).collect()
 }

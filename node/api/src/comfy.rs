@@ -11,19 +11,23 @@ mod control;
 mod entries;
 mod events;
 mod files;
+mod legacy;
 mod lists;
+mod pixels;
 mod prompt_id;
 mod replay;
 mod settled;
 mod union;
-mod uploads;
 
+pub use crate::pools::file_path::FilePath;
+pub use crate::results::ResultFile;
 pub use catalog::Catalog;
 pub use control::Chosen;
 pub use entries::{Ended, Outcome, Prompt, Submitted};
 pub use events::{PromptEvent, PromptEvents};
 pub use files::StoredFile;
 pub use lists::{History, HistoryPage, Queue};
+pub use pixels::Channel;
 
 use crate::admission::Admission;
 use crate::gateway::Common;
@@ -82,7 +86,6 @@ pub struct Comfy {
     closing: channel::Receiver<bool>,
     entries: entries::Entries,
     delivered: replay::Delivered,
-    renamed: uploads::Renamed,
     settled: settled::Settled,
 }
 
@@ -111,7 +114,6 @@ impl Comfy {
             closing: common.parts.closing.clone(),
             entries: Default::default(),
             delivered: Default::default(),
-            renamed: Default::default(),
             settled: Default::default(),
         })
     }

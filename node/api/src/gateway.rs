@@ -156,7 +156,8 @@ impl Gateway {
         let submissions = Submissions::new(&common, &results, &jobs, &admission, &resolver);
         let served = Served::new(&common, &admission);
         let catalogs = PoolCatalogs::new(&common);
-        let pools = Pools::new(&common, &webhooks, &archive, &inputs, &admission, &catalogs);
+        let pools =
+            Pools::new(&common, &webhooks, &archive, &inputs, &results, &admission, &catalogs);
         let comfy = Comfy::new(&common, &results, &inputs, &jobs, &admission, &pools);
 
         Gateway {

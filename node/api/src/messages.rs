@@ -23,7 +23,9 @@ pub use image_parameters::{
 };
 pub(crate) use parameters::describe_unknown_lora;
 pub use parameters::{describe_fault, describe_option};
-pub use pools::{file_not_convertible, workflow_not_found, workflow_without_outputs};
+pub use pools::{
+    file_not_convertible, workflow_file_not_found, workflow_not_found, workflow_without_outputs,
+};
 
 use atelier_proto::client::v1 as wire;
 use std::fmt;

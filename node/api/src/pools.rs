@@ -1,5 +1,7 @@
 //! Lists, adds and removes pools, and decides which one a caller means.
 
+pub(crate) mod file_path;
+pub(crate) mod names;
 mod submit;
 
 use crate::admission::Admission;
@@ -11,8 +13,10 @@ use crate::input_images::Inputs;
 use crate::messages::pools as text;
 use crate::replica::{Replica, level_needed};
 use crate::requests::Requests;
+use crate::results::Results;
 use crate::webhooks::Webhooks;
 use crate::{Listed, RequestContext, beside, convert};
+use atelier_artifacts::Artifacts;
 use atelier_auth::Authenticator;
 use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
@@ -30,8 +34,10 @@ pub struct Pools {
     webhooks: Arc<Webhooks>,
     archive: Arc<Archive>,
     inputs: Arc<Inputs>,
+    results: Arc<Results>,
+    artifacts: Arc<Artifacts>,
     admission: Arc<Admission>,
-    catalogs: Arc<PoolCatalogs>,
+    pub(crate) catalogs: Arc<PoolCatalogs>,
     authenticator: Authenticator,
     clock: Arc<dyn Clock>,
 }
@@ -42,6 +48,7 @@ impl Pools {
         webhooks: &Arc<Webhooks>,
         archive: &Arc<Archive>,
         inputs: &Arc<Inputs>,
+        results: &Arc<Results>,
         admission: &Arc<Admission>,
         catalogs: &Arc<PoolCatalogs>,
     ) -> Arc<Pools> {
@@ -51,6 +58,8 @@ impl Pools {
             webhooks: webhooks.clone(),
             archive: archive.clone(),
             inputs: inputs.clone(),
+            results: results.clone(),
+            artifacts: common.parts.artifacts.clone(),
             admission: admission.clone(),
             catalogs: catalogs.clone(),
             authenticator: common.parts.authenticator.clone(),
@@ -168,6 +177,10 @@ fn default_pool(state: &State) -> Result<&str, Status> {
     if let Some(pool) = state.settings().comfy_pool() {
         return Ok(pool);
     }
+    if let Some((first, _)) = state.pools().find(|(_, pool)| pool.is_first) {
+        return Ok(first);
+    }
+
     let mut pools = state.pools().filter(|(_, pool)| pool.protocol == Protocol::ComfyUi);
     match (pools.next(), pools.next()) {
         (Some((name, _)), None) => Ok(name),

@@ -1,7 +1,10 @@
 //! Fetches artifacts, and streams them within the response budget.
 
+mod files;
 mod manifests;
 mod visibility;
+
+pub use files::ResultFile;
 
 use crate::archive::Archive;
 use crate::auth::tenancy::is_visible_result;
@@ -36,6 +39,7 @@ pub struct Results {
     artifacts: Arc<Artifacts>,
     clock: Arc<dyn Clock>,
     manifests: manifests::Manifests,
+    parts: files::Parts,
 }
 
 impl Results {
@@ -47,6 +51,7 @@ impl Results {
             artifacts: common.parts.artifacts.clone(),
             clock: common.parts.clock.clone(),
             manifests: Default::default(),
+            parts: Default::default(),
         })
     }
 

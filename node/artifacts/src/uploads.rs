@@ -3,7 +3,8 @@
 //! Each node counts what is on its own disk, including the copies that other nodes send. An image
 //! counts until it is collected, or until a job that uses it succeeds: it is then retained like
 //! that job's result. The input of a failed or cancelled job still counts, because such a job
-//! costs its tenant nothing.
+//! costs its tenant nothing. An upload with a name counts as long as one without; from then on it has
+//! the limit of named files.
 //!
 //! The count is in memory. After a restart it is rebuilt from the jobs. Uploads that no job names
 //! yet then belong to nobody, but they reduce the free space until they are collected.
@@ -154,6 +155,11 @@ impl Artifacts {
         Ok(self.put_as(expected, bytes).await?)
     }
 
+    /// Returns the size that a tenant's named files may have: half of the most that its uploads can.
+    pub async fn named_bytes_max(&self, tenant: &str) -> u64 {
+        self.upload_space(tenant).await.tenant_bytes_max() / 2
+    }
+
     /// Returns the figures of this node's uploads without reading the disk.
     pub fn upload_usage(&self) -> UploadUsage {
         let refused = self.uploads.refused.load(Ordering::Relaxed);
@@ -234,9 +240,14 @@ impl Artifacts {
         let stored = self.parts.shelf.list().await?;
         let state = self.state();
         let evicts = self.cache.is_some() && self.bucket.is_some();
+        let unnamed_kept = self.settings.unnamed_kept;
         let walk = move || {
+            let old = stored.iter().filter(|(_, age)| *age >= unnamed_kept);
+            let old = BTreeSet::from_iter(old.map(|(digest, _)| *digest));
             let stored = BTreeSet::from_iter(stored.into_iter().map(|(digest, _)| digest));
-            let owners = owners_of_inputs(&state, &stored);
+            let mut owners = owners_of_inputs(&state, &stored);
+            owners.extend(state.named_digests().filter(|it| old.contains(it)).map(|it| (it, None)));
+
             let is_evictable =
                 |it: &&Digest| evicts && state.is_archived(it) && !owners.contains_key(*it);
             let archived = stored.iter().filter(is_evictable);

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// The routes that accept a signed URL.
-const SIGNED: [&str; 6] = [
+const SIGNED: [&str; 7] = [
     "GET /api/v1/jobs/{id}/workflow",
     "GET /api/v1/jobs/{id}/outputs",
+    "GET /api/v1/jobs/{id}/outputs/{index}",
     "GET /api/v1/jobs/{id}/images/{index}",
     "GET /api/v1/artifacts/{digest}",
     "GET /api/v1/jobs/{id}/events",
@@ -139,6 +140,7 @@ const HTTP: &[(&str, Permission)] = &[
     ("GET /api/v1/jobs/{id}/images/{index}", Generate),
     ("GET /api/v1/jobs/{id}/workflow", Generate),
     ("GET /api/v1/jobs/{id}/outputs", Generate),
+    ("GET /api/v1/jobs/{id}/outputs/{index}", Generate),
     ("GET /api/v1/events", Generate),
     ("GET /api/v1/artifacts/{digest}", Generate),
     ("GET /sdapi/v1/progress", Generate),
@@ -228,6 +230,15 @@ const COMFY: &[(&str, Permission)] = &[
     ("POST /interrupt", Generate),
     ("GET /view", Generate),
     ("POST /upload/image", Generate),
+    ("POST /upload/mask", Generate),
+    ("GET /jobs", Generate),
+    ("GET /jobs/{prompt_id}", Generate),
+    ("POST /jobs/{prompt_id}/cancel", Generate),
+    ("POST /jobs/cancel", Generate),
+    ("POST /free", Generate),
+    ("GET /embeddings", Generate),
+    ("GET /extensions", Generate),
+    ("GET /features", Generate),
     ("GET /object_info", Generate),
     ("GET /object_info/{node_class}", Generate),
     ("GET /models", Generate),

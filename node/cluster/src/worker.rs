@@ -20,6 +20,7 @@
 mod attempt;
 mod catalog;
 mod checkpointer;
+mod delivery;
 mod drain;
 mod health;
 mod heartbeat;

@@ -7,9 +7,11 @@ use crate::records::{author_from_proto, author_to_proto};
 use crate::{DecodeError, array};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
+use atelier_state::file_names::{FileNames, NameFile, NamedFile};
 use atelier_state::pools::{Pool, PoolChange, Protocol};
-use atelier_state::{Digest, NodeId};
+use atelier_state::{Digest, LogIndex, NodeId};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) fn change_to_proto(change: &PoolChange) -> Kind {
@@ -36,6 +38,12 @@ pub(crate) fn change_to_proto(change: &PoolChange) -> Kind {
             digest: Bytes::copy_from_slice(&contents.0),
         }),
         PoolChange::StopAwaiting(node) => Kind::StopAwaiting(node.0),
+        PoolChange::NameFile(order) => {
+            let NameFile { tenant, name, input, bytes, replaces, tenant_bytes_max, .. } =
+                order.clone();
+            let file = Some(pb::NamedFile { tenant, name, input, bytes, used: 0 });
+            Kind::NameFile(pb::NameFile { file, replaces, tenant_bytes_max })
+        }
         other => crate::without_encoding(other),
     }
 }
@@ -59,6 +67,13 @@ pub(crate) fn change_from_proto(kind: Kind) -> Result<PoolChange, DecodeError> {
             PoolChange::ReportContents(NodeId(it.node), Digest(array("contents", &it.digest)?))
         }
         Kind::StopAwaiting(node) => PoolChange::StopAwaiting(NodeId(node)),
+        Kind::NameFile(it) => {
+            let file = it.file.unwrap_or_default();
+            let mut order = NameFile::new(file.tenant, file.name, file.input, file.bytes);
+            order.replaces = it.replaces;
+            order.tenant_bytes_max = it.tenant_bytes_max;
+            PoolChange::NameFile(order)
+        }
         _ => return Err(DecodeError::missing("command").newer()),
     })
 }
@@ -77,6 +92,7 @@ pub fn pool_to_proto((name, pool): (&Arc<str>, &Pool)) -> pb::PoolRecord {
         contents: pool.contents.iter().map(encode).collect(),
         awaited: pool.awaited.iter().map(encode).collect(),
         engine_us_mean: pool.engine_us_mean,
+        is_first: pool.is_first,
     }
 }
 
@@ -87,6 +103,7 @@ pub fn pool_to_proto((name, pool): (&Arc<str>, &Pool)) -> pb::PoolRecord {
 pub fn pool_from_proto(record: pb::PoolRecord) -> Result<(Arc<str>, Pool), DecodeError> {
     let mut pool = Pool::new(protocol(record.protocol)?);
     pool.engine_us_mean = record.engine_us_mean;
+    pool.is_first = record.is_first;
     let maps = [
         (&mut pool.catalogs, &record.catalogs),
         (&mut pool.contents, &record.contents),
@@ -98,4 +115,27 @@ pub fn pool_from_proto(record: pb::PoolRecord) -> Result<(Arc<str>, Pool), Decod
         }
     }
     Ok((record.name.into(), pool))
+}
+
+/// Encodes the names of a tenant's files for a snapshot.
+pub fn file_names_to_proto((tenant, names): (&Arc<str>, &FileNames)) -> Vec<pb::NamedFile> {
+    let encode = |(name, file): (&Arc<str>, &NamedFile)| pb::NamedFile {
+        tenant: tenant.to_string(),
+        name: name.to_string(),
+        input: file.input.clone(),
+        bytes: file.bytes,
+        used: file.used.0,
+    };
+    names.iter().map(encode).collect()
+}
+
+/// Decodes what [`file_names_to_proto`] returns for all tenants.
+pub fn file_names_from_proto(records: Vec<pb::NamedFile>) -> BTreeMap<Arc<str>, FileNames> {
+    let mut tenants = BTreeMap::<Arc<str>, FileNames>::new();
+    for record in records {
+        let mut file = NamedFile::default();
+        (file.input, file.bytes, file.used) = (record.input, record.bytes, LogIndex(record.used));
+        tenants.entry(record.tenant.into()).or_default().insert(record.name.into(), file);
+    }
+    tenants
 }

@@ -2,8 +2,8 @@
 
 use crate::text_to_image::input_images;
 use atelier_proto::client::v1 as wire;
-use atelier_state::Digest;
 use atelier_state::pools::Protocol;
+use atelier_state::{Digest, Job};
 use bytes::Bytes;
 use prost::Message;
 use std::collections::BTreeSet;
@@ -38,6 +38,11 @@ impl PoolRole {
 /// Decodes the parameters of a workflow; `None` for any other job.
 pub fn workflow_of(kind: &str, parameters: &[u8]) -> Option<wire::Workflow> {
     (kind == Protocol::ComfyUi.kind()).then(|| wire::Workflow::decode(parameters).ok())?
+}
+
+/// Returns the hash of a workflow's models; 0 for any other job.
+pub fn models_of(job: &Job) -> u64 {
+    workflow_of(&job.submit.kind, &job.submit.parameters).map_or(0, |workflow| workflow.models)
 }
 
 /// Decodes the parameters of a job for an `openai-images` pool; `None` for any other job.

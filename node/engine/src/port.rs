@@ -9,8 +9,10 @@
 //! - outputs are in the order of their index, from the one at which the work was resumed;
 //! - events are sent with `try_send`: a slow listener loses steps, and never delays them.
 
+mod delivery;
 mod work_error;
 
+pub use delivery::Delivery;
 pub(crate) use work_error::KILLED_FROM_OUTSIDE;
 pub use work_error::WorkError;
 
@@ -78,7 +80,7 @@ pub trait Engine: Send + Sync + 'static {
         self.draw(work, events, stop)
     }
 
-    /// As [`Engine::run`], with the cause of a failure. A node calls this one.
+    /// As [`Engine::run`], with the cause of a failure.
     ///
     /// An engine that knows more than [`EngineError`] can express, such as that the work is too large
     /// for it, implements this, and `run` in terms of it. So does an engine that wraps another.
@@ -89,6 +91,18 @@ pub trait Engine: Send + Sync + 'static {
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, WorkError>> {
         Box::pin(self.run(work, events, stop).err_into())
+    }
+
+    /// As [`Engine::attempt`], for an engine that stores outputs while it works, or that deletes
+    /// its own copies afterwards. A node calls this one for the jobs of a pool.
+    fn deliver(
+        &self,
+        work: Work,
+        events: mpsc::Sender<EngineEvent>,
+        stop: CancellationToken,
+        _delivery: Arc<dyn Delivery>,
+    ) -> BoxFuture<'_, Result<Vec<Output>, WorkError>> {
+        self.attempt(work, events, stop)
     }
 
     /// The former name of [`Engine::run`].

@@ -5,6 +5,7 @@
 
 mod catalog;
 mod files;
+mod jobs;
 mod prompts;
 mod render;
 mod socket;
@@ -69,7 +70,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Place {
 }
 
 pub(super) fn routes() -> Vec<Route> {
-    let groups = [prompts::routes(), files::routes(), catalog::routes(), socket::routes()];
+    let groups =
+        [prompts::routes(), jobs::routes(), files::routes(), catalog::routes(), socket::routes()];
     groups.into_iter().flatten().collect()
 }
 
@@ -81,11 +83,7 @@ pub(super) fn prefixed() -> Router<HttpState> {
 
 /// Returns the error for a path that has no route, if ComfyUI has one there.
 pub fn unsupported_comfy_route(path: &str) -> Option<Problem> {
-    Some(Problem::not_found(match route_of(path)? {
-        "/free" => messages::comfy_free_unsupported(),
-        "/upload/mask" => messages::comfy_mask_unsupported(),
-        _ => messages::comfy_route_unsupported(path),
-    }))
+    route_of(path).map(|_| Problem::not_found(messages::comfy_route_unsupported(path)))
 }
 
 fn invalid(field: &str, expected: &str) -> Problem {

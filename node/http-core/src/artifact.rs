@@ -1,11 +1,15 @@
 //! Serves stored files, with entity tags, ranges and HEAD.
 
 use super::error::Problem;
-use crate::messages;
+use crate::request::HttpRequest;
+use crate::{HttpState, Open, messages};
+use atelier_api::comfy::ResultFile;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::ops::Range;
 
 /// What is served, and what it is called.
 pub struct Entity {
@@ -29,13 +33,65 @@ pub fn not_modified(tag: &str, media_type: &str, headers: &HeaderMap) -> Option<
     let (tag, known) = (format!("\"{tag}\""), headers.get(header::IF_NONE_MATCH)?.to_str().ok()?);
     let mut known = known.split(',').map(str::trim);
     let has = known.any(|one| one == "*" || one.trim_start_matches("W/") == tag);
-    has.then(|| answer(StatusCode::NOT_MODIFIED, Bytes::new(), &tag, media_type))
+    has.then(|| answer(StatusCode::NOT_MODIFIED, Body::empty(), &tag, media_type))
 }
 
 /// Answers with all of it, a part, or that the client has it.
 pub fn serve(entity: Entity, headers: &HeaderMap) -> Response {
     let Entity { bytes, media_type, tag } = entity;
-    if let Some(response) = not_modified(&tag, &media_type, headers) {
+    // A slice would keep all of it in memory, and what a client reads is bounded by what it is sent.
+    serve_range(bytes.len(), &tag, &media_type, headers, |range| match range.len() == bytes.len() {
+        true => Body::from(bytes.clone()),
+        false => Body::from(Bytes::copy_from_slice(&bytes[range])),
+    })
+}
+
+impl HttpState {
+    /// As [`serve`], for a packed file of a workflow's result, which is streamed.
+    ///
+    /// # Errors
+    /// As [`HttpState::take_room`], and if the file cannot be read.
+    pub async fn serve_packed(
+        &self,
+        open: &Open,
+        call: &HttpRequest,
+        file: &ResultFile,
+        media_type: &str,
+    ) -> Result<Response, Problem> {
+        self.take_room(open, file.memory_bytes()).await?;
+        let (results, context) = (&self.gateway.results, call.context());
+        let mut asked = 0..0;
+        let response =
+            serve_range(file.bytes as usize, &file.digest, media_type, &call.headers, |range| {
+                asked = range.start as u64..range.end as u64;
+                Body::empty()
+            });
+        if asked.is_empty() {
+            return Ok(response);
+        }
+
+        // Before the status is sent, so that a part which cannot be read gets an error.
+        let mut chunks = results.read_packed(&context, file, asked.clone());
+        let first = chunks.next().await.transpose()?;
+        let mut reader = self.reader(open, true);
+        let chunks = stream::iter(first.map(Ok)).chain(chunks).inspect_ok(move |chunk| {
+            reader.iter_mut().for_each(|reader| reader.moved(chunk.len()));
+        });
+
+        let mut response = response.map(|_| Body::from_stream(chunks));
+        response.headers_mut().insert(header::CONTENT_LENGTH, (asked.end - asked.start).into());
+        Ok(response)
+    }
+}
+
+fn serve_range(
+    total: usize,
+    tag: &str,
+    media_type: &str,
+    headers: &HeaderMap,
+    body: impl FnOnce(Range<usize>) -> Body,
+) -> Response {
+    if let Some(response) = not_modified(tag, media_type, headers) {
         return response;
     }
     let tag = format!("\"{tag}\"");
@@ -43,13 +99,11 @@ pub fn serve(entity: Entity, headers: &HeaderMap) -> Response {
     let unchanged =
         headers.get(header::IF_RANGE).is_none_or(|known| known.as_bytes() == tag.as_bytes());
     let asked = text(header::RANGE).filter(|_| unchanged);
-    let total = bytes.len();
     match asked.map_or(Asked::All, |range| range_of(range, total)) {
-        Asked::All => answer(StatusCode::OK, bytes, &tag, &media_type),
+        Asked::All => answer(StatusCode::OK, body(0..total), &tag, media_type),
         Asked::Part(start, end) => {
-            // A slice would keep all of it in memory, and what a client reads is bounded by what it is sent.
-            let part = Bytes::copy_from_slice(&bytes[start..end]);
-            let mut response = answer(StatusCode::PARTIAL_CONTENT, part, &tag, &media_type);
+            let mut response =
+                answer(StatusCode::PARTIAL_CONTENT, body(start..end), &tag, media_type);
             tell_range(&mut response, &format!("bytes {start}-{}/{total}", end - 1));
             response
         }
@@ -68,8 +122,8 @@ fn tell_range(response: &mut Response, range: &str) {
     response.headers_mut().extend(range.map(|range| (header::CONTENT_RANGE, range)));
 }
 
-fn answer(status: StatusCode, bytes: Bytes, tag: &str, media_type: &str) -> Response {
-    let mut response = Response::new(Body::from(bytes));
+fn answer(status: StatusCode, body: Body, tag: &str, media_type: &str) -> Response {
+    let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
     let known = |text: &str| HeaderValue::from_str(text).ok();

@@ -52,6 +52,7 @@ atelier_api::message_catalog! {
     pub comfy_mask_unsupported() =
         "/upload/mask is not supported; put the mask into the image's alpha channel, and send that \
          to /upload/image";
+    pub comfy_job_not_found(id) = "the tenant has no prompt {id}; it may have been deleted";
     pub comfy_folder_not_found(folder) =
         "no server of the pool has the folder \"{folder}\"; GET /models lists the folders";
     pub websocket_required(reason) =

@@ -54,7 +54,7 @@ use atelier_metrics::metrics::Answer;
 use atelier_ports::relay::RELAY_ENDPOINTS;
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{ConnectInfo, MatchedPath, RawPathParams, Request, State};
-use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::{RequestExt, Router};
@@ -160,13 +160,19 @@ async fn bounded(State(http): State<HttpState>, mut request: Request, next: Next
     let asks = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
     let is_look = asks && LOOKS.contains(&api);
     let is_served = RELAY_ENDPOINTS.iter().any(|(served, _)| *served == api);
-    let is_socket = atelier_http_core::comfy_path::route_of(api) == Some("/ws");
+    let comfy_route = atelier_http_core::comfy_path::route_of(api);
+    let is_socket = comfy_route == Some("/ws");
     let leave = request.extensions().get::<Leave>().map(|leave| leave.0.clone());
     let leave = leave.unwrap_or_default();
     let address = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
     let client = request.extensions().get::<Forwarded>().and_then(|forwarded| forwarded.client);
     let client = client.or(address.map(|address| address.ip()));
-    let caller = client_name(request.headers(), request.extensions(), client);
+    let caller = match comfy_route {
+        // Only an API key or an address owns prompts: SillyTavern sends a placeholder in the
+        // `Authorization` header of `/interrupt`, and none with its prompt.
+        Some(_) => client_name(&HeaderMap::new(), request.extensions(), client),
+        None => client_name(request.headers(), request.extensions(), client),
+    };
     let entered = match is_look {
         true => http.enter_now(caller, leave),
         false if is_served => http.enter_served(caller, leave).await,

@@ -45,6 +45,16 @@ impl Engine for MeteredEngine {
         Box::pin(self.attempt(request, events, stop).map_err(|failed| failed.error))
     }
 
+    fn deliver(
+        &self,
+        request: Work,
+        events: mpsc::Sender<EngineEvent>,
+        stop: CancellationToken,
+        delivery: Arc<dyn atelier_engine::port::Delivery>,
+    ) -> BoxFuture<'_, Result<Vec<Output>, WorkError>> {
+        self.inner.deliver(request, events, stop, delivery)
+    }
+
     fn attempt(
         &self,
         request: Work,

@@ -57,7 +57,7 @@ pub const FRAMING: u32 = 23;
 pub const STARS: u32 = 24;
 /// Webhooks, and labels in generated images.
 pub const WEBHOOKS: u32 = 25;
-/// Ageing by priority, deferred jobs, awaited workers and reports of disk space.
+/// Ageing by priority, deferred jobs, awaited workers, reports of disk space and the names of uploads.
 pub const RESILIENCE: u32 = 26;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
 pub const LATEST: u32 = RESILIENCE;

@@ -40,6 +40,7 @@ pub mod command;
 pub mod digest;
 mod fair;
 pub mod features;
+pub mod file_names;
 pub mod fleet;
 pub mod job;
 pub mod keys;

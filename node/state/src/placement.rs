@@ -1,14 +1,20 @@
 //! Which queued job goes to which node. The leader's scheduler asks; `apply` judges the answer
 //! anew.
 
+mod affinity;
+
+pub use affinity::ModelsOf;
+
 use crate::command::Assign;
 use crate::job::{Job, JobId};
 use crate::mutants::FeatureBug;
+use crate::pools::Protocol;
 use crate::queues::FairQueue;
 use crate::registry::RolloutPhase;
 use crate::roster::{Node, NodeId};
 use crate::space::FreeSpace;
 use crate::state::State;
+use affinity::Affinity;
 use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,8 +55,20 @@ const HEADS_MAX: usize = 4_096;
 /// 6. The node is the fastest within a factor of two, then has the most free slots, then is the fastest.
 /// 7. The node has the lowest id.
 pub fn place(state: &State, alive: &BTreeSet<NodeId>, limit: usize) -> Vec<Assign> {
+    place_by_models(state, alive, limit, |_| 0)
+}
+
+/// As [`place`]. After the third preference, a workflow prefers a worker whose last job had the same
+/// models. Before the sixth, it prefers the one whose models have been unused for longest.
+pub fn place_by_models(
+    state: &State,
+    alive: &BTreeSet<NodeId>,
+    limit: usize,
+    models_of: ModelsOf,
+) -> Vec<Assign> {
     let of_queue = |queue: Option<&str>, own: &FairQueue| {
         let mut slots = Slots::new(state, queue, alive, &BTreeMap::new());
+        slots.affinity = Affinity::new(state, models_of);
         let limit = limit.min(slots.count());
         let mut seen = BTreeSet::new();
         let pool = queue.and_then(|name| state.pool(name));
@@ -106,7 +124,8 @@ fn heads(own: &FairQueue, limit: usize) -> Vec<JobId> {
 ///
 /// There are none if a job waits in that queue, or if they do not all find a slot: the queue then
 /// decides the order. `taken` counts slots that were given away and are still free in the state.
-/// There are none for images during a rollout, whose share must count every earlier lease.
+/// There are none for images during a rollout, whose share must count every earlier lease, and
+/// none for workflows that have a choice of workers, because their models are not known here.
 pub fn place_at_once(
     state: &State,
     queue: Option<&str>,
@@ -119,6 +138,11 @@ pub fn place_at_once(
         return Vec::new();
     }
     let mut slots = Slots::new(state, queue, alive, taken);
+    let pool = queue.and_then(|name| state.pool(name));
+    if pool.is_some_and(|pool| pool.protocol == Protocol::ComfyUi) && slots.free.len() > 1 {
+        return Vec::new();
+    }
+
     // `taken` does not show which offers are used.
     slots.free.iter_mut().for_each(|free| free.candidate.offers = 0);
     let assigns = jobs.iter().map(|job| slots.give(*job, state.job(*job)));
@@ -135,6 +159,7 @@ struct Slots<'a> {
     share: Option<Share>,
     triable: OnceCell<BTreeSet<NodeId>>,
     space: FreeSpace<'a>,
+    affinity: Affinity<'a>,
 }
 
 #[derive(Clone, Copy)]
@@ -209,7 +234,16 @@ impl<'a> Slots<'a> {
             tier: (it.cost_ns / fastest).checked_ilog2().unwrap_or(0),
         });
         let space = state.free_space();
-        Slots { state, free: free.collect(), nodes, share, triable: OnceCell::new(), space }
+        let affinity = Affinity::new(state, |_| 0);
+        Slots {
+            state,
+            free: free.collect(),
+            nodes,
+            share,
+            triable: OnceCell::new(),
+            space,
+            affinity,
+        }
     }
 
     fn count(&self) -> usize {
@@ -260,10 +294,13 @@ impl<'a> Slots<'a> {
                 && (admits_canary || !is_canary(it))
                 && fits(it)
         });
+        let affinity = job.filter(|_| self.free.len() > 1).map(|job| self.affinity.of(job));
         let best = allowed.max_by_key(|(_, free)| {
             let it = &free.candidate;
+            let (has_models, used) = affinity.as_ref().map(|of| of(it.id)).unwrap_or_default();
+            let fit = (has_models, free.preference, Reverse(used));
             let speed = (Reverse(free.tier), it.slots, Reverse(it.cost_ns));
-            (it.slots > 0, is_new(it), goes_on(it), is_canary(it), free.preference, speed)
+            (it.slots > 0, is_new(it), goes_on(it), is_canary(it), fit, speed)
         });
         best.map(|(position, _)| position)
     }

@@ -6,6 +6,7 @@
 
 use crate::command::{RegisterNode, Submit};
 use crate::features;
+use crate::file_names::NameFile;
 use crate::job::{ArtifactRef, Digest, Job};
 use crate::limits::{ARTIFACTS_MAX, POOL_NAME_BYTES_MAX, POOLS_MAX, WORKFLOW_FILES_MAX};
 use crate::mutants::FeatureBug;
@@ -33,7 +34,8 @@ pub enum Protocol {
 pub struct Pool {
     /// It never changes.
     pub protocol: Protocol,
-    /// The artifact that lists each worker's node classes and models. The last one outlives its worker.
+    /// The artifact that lists each worker's node classes and models. Those of awaited workers stay,
+    /// and the last one outlives its worker.
     pub catalogs: OrdMap<NodeId, Digest>,
     /// A moving average of the engine time for each unit of a job's cost; 0 until a job has succeeded.
     pub engine_us_mean: u64,
@@ -42,6 +44,8 @@ pub struct Pool {
     /// The workers that have left and that jobs wait for, with their contents. No worker of the pool
     /// has the same.
     pub awaited: OrdMap<NodeId, Digest>,
+    /// Whether it was the only ComfyUI pool when another was created. It keeps the requests that name none.
+    pub is_first: bool,
 }
 
 /// One change of the pools. Each is safe to repeat.
@@ -60,6 +64,8 @@ pub enum PoolChange {
     ReportContents(NodeId, Digest),
     /// Ends the wait for a worker that has left.
     StopAwaiting(NodeId),
+    /// Names an uploaded file for the workflows of all pools.
+    NameFile(NameFile),
 }
 
 /// Why a pool refuses a command. The numbers are sent between nodes.
@@ -158,7 +164,9 @@ impl fmt::Display for Protocol {
 impl PoolChange {
     pub(crate) fn features(&self) -> u32 {
         match self {
-            PoolChange::ReportContents(..) | PoolChange::StopAwaiting(_) => features::RESILIENCE,
+            PoolChange::ReportContents(..)
+            | PoolChange::StopAwaiting(_)
+            | PoolChange::NameFile(_) => features::RESILIENCE,
             _ => features::POOLS,
         }
     }
@@ -179,7 +187,7 @@ impl Pool {
     /// Creates a pool that has run no job.
     pub fn new(protocol: Protocol) -> Pool {
         let (catalogs, contents, awaited) = Default::default();
-        Pool { protocol, catalogs, engine_us_mean: 0, contents, awaited }
+        Pool { protocol, catalogs, engine_us_mean: 0, contents, awaited, is_first: false }
     }
 
     /// Lists the different catalogs, first those that most workers have.

@@ -5,6 +5,7 @@ use crate::audit::{self, Invariant, Violation};
 use crate::auth::Auth;
 use crate::cluster::Cluster;
 use crate::fair::PRIORITIES;
+use crate::file_names::FileNames;
 use crate::fleet::Fleet;
 use crate::job::{Job, JobId, Phase};
 use crate::keys::KeyRecord;
@@ -91,6 +92,8 @@ pub struct Snapshot {
     pub ages: BTreeMap<Option<Arc<str>>, [u64; PRIORITIES]>,
     /// Of unfinished jobs. Empty below feature level 26.
     pub setbacks: BTreeMap<JobId, Setbacks>,
+    /// By tenant. Empty below feature level 26.
+    pub file_names: BTreeMap<Arc<str>, FileNames>,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -158,6 +161,7 @@ impl State {
             ages: aged.map(|(name, queue)| (name.map(Arc::from), queue.ages.0)).collect(),
             declined: self.declined.clone().into_iter().collect(),
             setbacks: self.setbacks.clone().into_iter().collect(),
+            file_names: self.file_names.clone().into_iter().collect(),
             reference_models: self.reference_models.clone().into_iter().collect(),
         }
     }
@@ -195,6 +199,7 @@ impl State {
             pools: snapshot.pools.into_iter().collect(),
             declined: snapshot.declined.into_iter().collect(),
             setbacks: snapshot.setbacks.into_iter().collect(),
+            file_names: snapshot.file_names.into_iter().collect(),
             reference_models: snapshot.reference_models.into_iter().collect(),
             nodes: snapshot.nodes.into_iter().collect(),
             ..State::default()

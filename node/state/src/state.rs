@@ -11,6 +11,7 @@ use crate::auth::Auth;
 use crate::cluster::Cluster;
 use crate::command::{Submit, TenantKey};
 use crate::features;
+use crate::file_names::FileNames;
 use crate::fleet::Fleet;
 use crate::job::{ArtifactRef, Digest, Job, JobId, Phase};
 use crate::keys::{KeyRecord, Keys};
@@ -49,6 +50,8 @@ pub struct State {
     // Of served models and pools.
     pub(crate) served: OrdMap<Arc<str>, FairQueue>,
     pub(crate) pools: OrdMap<Arc<str>, Pool>,
+    // By tenant.
+    pub(crate) file_names: OrdMap<Arc<str>, FileNames>,
     // Those of jobs that are remembered are derived.
     pub(crate) keys: Keys,
     pub(crate) settings: Settings,

@@ -167,6 +167,13 @@ fn check_pools(change: &PoolChange) -> Result<(), Refusal> {
         PoolChange::ReportContents(node, _) | PoolChange::StopAwaiting(node) => {
             check_node("node", *node)
         }
+        PoolChange::NameFile(order) => {
+            length("tenant", order.tenant.len(), 1..=NAME_BYTES_MAX)?;
+            length("name", order.name.len(), 1..=TEXT_BYTES_MAX)?;
+            length("input", order.input.len(), 1..=NAME_BYTES_MAX)?;
+            length("replaces", order.replaces.len(), 0..=NAME_BYTES_MAX)?;
+            count("bytes", order.bytes.try_into().unwrap_or(usize::MAX), 1..=u32::MAX as usize)
+        }
     }
 }
 

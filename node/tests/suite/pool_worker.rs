@@ -38,6 +38,7 @@ fn a_worker_refuses_a_relay_and_a_bad_pool_name_with_the_remedy() {
         ("--serves chat", "engine.protocol: expected comfyui or openai-images (--protocol)"),
         ("--serves a/b --protocol comfyui", "engine.serves: expected a pool's name"),
         ("--serves a --protocol openai-images --upstream-dir .", "engine.upstream_dir: expected"),
+        ("--serves a --protocol openai-images --comfy-org-key-file k", "comfy_org_key_file: "),
     ] {
         let output = command(directory.path(), &silent).args(flags.split(' ')).output().unwrap();
         let error = String::from_utf8_lossy(&output.stderr);

@@ -1,7 +1,7 @@
 //! Runs a pool's workflows on a ComfyUI server, one at a time.
 //!
 //! ```text
-//!   attempt ──► prompt: rewrite ──► run: upload, submit, wait, fetch ──► files: delete
+//!   attempt ──► prompt: rewrite ──► run: upload, submit, wait ──► fetch ──► files: delete
 //!                                    └─ validation, events, history: what the server says
 //!   readiness: version, leftovers in the queue, probe, restart          catalog
 //! ```
@@ -13,18 +13,23 @@ mod catalog;
 mod client;
 mod events;
 mod excerpt;
+mod fetch;
 mod files;
 mod history;
 mod offers;
 mod prompt;
 mod readiness;
 mod run;
+mod sent;
 mod validation;
 
+pub(crate) use fetch::InMemory;
+
+use crate::health::read_key;
 use crate::server::{Checks, Server};
 use crate::transport::Unavailable;
 use atelier_engine::pool::workflow_of;
-use atelier_engine::port::{EngineError, EngineEvent, Output, Work, WorkError};
+use atelier_engine::port::{Delivery, EngineError, EngineEvent, Output, Work, WorkError};
 use atelier_state::blame::Cause;
 use atelier_state::pools::Protocol;
 use bytes::Bytes;
@@ -50,6 +55,8 @@ pub(crate) struct Comfy {
     server: Arc<Server>,
     /// `engine.upstream_dir`; empty for none.
     directory: PathBuf,
+    /// `engine.comfy_org_key_file`; empty for none.
+    paid_key_file: PathBuf,
     /// Names this process's sockets and its folder of inputs, as servers may share a directory.
     id: String,
     /// Held by the attempt or the health check that uses the server's queue.
@@ -69,10 +76,10 @@ pub(crate) struct Comfy {
 struct Memory {
     /// The attempt's prompt, while it may be in the queue.
     queued: Option<String>,
-    /// The prompts whose history and files have yet to be deleted.
+    /// The prompts whose history has yet to be deleted.
     prompts: BTreeSet<String>,
-    /// Those whose folder may hold the only copy of a file. It stays until it counts as abandoned.
-    kept: BTreeSet<String>,
+    /// The files of the last result, which are deleted once the cluster has them.
+    fetched: Vec<files::Written>,
     /// The node classes that have returned files. It is bounded by the classes that the server has.
     writers: BTreeSet<String>,
     /// Since when cancelled prompts are in the queue.
@@ -90,11 +97,13 @@ impl Comfy {
     pub(crate) fn new(
         server: Arc<Server>,
         directory: PathBuf,
+        paid_key_file: PathBuf,
         catalog: watch::Sender<Bytes>,
     ) -> Arc<Comfy> {
         Arc::new(Comfy {
             server,
             directory,
+            paid_key_file,
             id: prompt::random_id(),
             turn: Mutex::default(),
             is_admitted: AtomicBool::new(false),
@@ -115,11 +124,12 @@ impl Comfy {
     }
 
     /// Runs a workflow in a task that outlives this future, to cancel the prompt and clean up.
-    pub(crate) async fn attempt(
+    pub(crate) async fn deliver(
         self: &Arc<Self>,
         work: Work,
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
+        delivery: Arc<dyn Delivery>,
     ) -> Result<Vec<Output>, WorkError> {
         let (comfy, stop) = (self.clone(), stop.child_token());
         let _stops_when_dropped = stop.clone().drop_guard();
@@ -128,7 +138,15 @@ impl Comfy {
             let Some(mut memory) = stop.run_until_cancelled(comfy.turn.lock()).await else {
                 return drop(reply.send(Err(EngineError::Stopped.into())));
             };
-            drop(reply.send(comfy.work(&mut memory, &work, &events, &stop).await));
+            let outputs = comfy.work(&mut memory, &work, &events, &stop, &*delivery).await;
+            let has_result = outputs.is_ok();
+
+            // The turn is kept, because the next prompt may write to the same names.
+            let is_delivered =
+                reply.send(outputs).is_ok() && has_result && delivery.is_committed().await;
+            if !is_delivered {
+                memory.fetched.clear();
+            }
             match comfy.is_admitted.load(Ordering::SeqCst) {
                 true => comfy.forget(&mut memory).await,
                 false => {
@@ -147,6 +165,7 @@ impl Comfy {
         work: &Work,
         events: &mpsc::Sender<EngineEvent>,
         stop: &CancellationToken,
+        delivery: &dyn Delivery,
     ) -> Result<Vec<Output>, WorkError> {
         let request = request_of(work)?;
         if !self.is_admitted.load(Ordering::SeqCst) {
@@ -156,8 +175,10 @@ impl Comfy {
         let client = Client::new(&self.server).await;
         let client = client.inspect_err(|cause| self.withdraw(cause)).map_err(unfit)?;
         let silence_max = Duration::from_millis(self.server.settings.timeout_ms);
-        let run =
-            Run { client: &client, worker: &self.id, offers: &self.offers, events, silence_max };
+        let paid_key =
+            self.paid_key().await.inspect_err(|cause| self.withdraw(cause)).map_err(unfit)?;
+        let (worker, offers) = (&*self.id, &self.offers);
+        let run = Run { client: &client, worker, offers, events, silence_max, delivery, paid_key };
         memory.server_error = None;
         let ended = stop.run_until_cancelled(run.workflow(request, &work.inputs, memory)).await;
         let error = match ended {
@@ -172,6 +193,12 @@ impl Comfy {
             self.withhold();
         }
         Err(error)
+    }
+
+    /// Reads the key for paid nodes, which may change while the worker runs.
+    async fn paid_key(&self) -> Result<Option<String>, Unavailable> {
+        let key = read_key(&self.paid_key_file, "engine.comfy_org_key_file").await;
+        key.map_err(Unavailable::Misconfigured)
     }
 
     /// Withdraws the slot if the server is in doubt, so that the retry goes to another worker.
@@ -212,7 +239,7 @@ impl Comfy {
         self.withdraw(&Unavailable::Draining);
     }
 
-    /// Deletes the history and the files of the prompts that have ended.
+    /// Deletes the history and the inputs of the prompts that have ended, and the fetched files.
     async fn forget(&self, memory: &mut Memory) {
         let prompts = std::mem::take(&mut memory.prompts);
         if prompts.is_empty() {
@@ -222,9 +249,8 @@ impl Comfy {
         if let Err(error) = deleted.await {
             tracing::warn!(%error, "cannot delete prompts from ComfyUI's history");
         }
-        let kept = std::mem::take(&mut memory.kept);
-        let folders = prompts.difference(&kept).chain([&self.id]).cloned().collect();
-        files::delete(&self.directory, files::Which::Named(folders)).await;
+        let fetched = std::mem::take(&mut memory.fetched);
+        files::delete(&self.directory, files::Which::Own(self.id.clone(), fetched)).await;
     }
 }
 

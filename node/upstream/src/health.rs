@@ -113,18 +113,30 @@ fn listing(
 
 /// Reads the key at each check, so that it can be rotated without a restart.
 pub(crate) async fn authorization(key_file: &Path) -> Result<HeaderMap, String> {
-    if key_file.as_os_str().is_empty() {
+    let Some(key) = read_key(key_file, "engine.upstream_key_file").await? else {
         return Ok(HeaderMap::new());
+    };
+
+    let mut value =
+        HeaderValue::try_from(format!("Bearer {key}")).expect("the key has no control characters");
+    value.set_sensitive(true);
+    Ok(HeaderMap::from_iter([(AUTHORIZATION, value)]))
+}
+
+/// Reads the key in the file that a `setting` names; `None` if the path is empty.
+pub(crate) async fn read_key(file: &Path, setting: &str) -> Result<Option<String>, String> {
+    if file.as_os_str().is_empty() {
+        return Ok(None);
     }
 
-    let bytes = tokio::fs::read(key_file).await;
-    let bytes = bytes.map_err(|error| format!("cannot read engine.upstream_key_file: {error}"))?;
+    let bytes = tokio::fs::read(file).await;
+    let bytes = bytes.map_err(|error| format!("cannot read {setting}: {error}"))?;
     let text = atelier_files::text::decode(&bytes);
 
     let key = text.trim();
-    let is_valid = !key.is_empty() && !key.contains(char::REPLACEMENT_CHARACTER);
-    let value = HeaderValue::try_from(format!("Bearer {key}")).ok().filter(|_| is_valid);
-    let mut value = value.ok_or("engine.upstream_key_file must hold one line with the key")?;
-    value.set_sensitive(true);
-    Ok(HeaderMap::from_iter([(AUTHORIZATION, value)]))
+    let is_text = !key.contains(char::REPLACEMENT_CHARACTER) && HeaderValue::try_from(key).is_ok();
+    if key.is_empty() || !is_text {
+        return Err(format!("{setting} must hold one line with the key"));
+    }
+    Ok(Some(key.to_owned()))
 }

@@ -1,12 +1,12 @@
 //! The engine of a pool's worker, which gives each job to the server beside it.
 
-use crate::comfy::Comfy;
+use crate::comfy::{Comfy, InMemory};
 use crate::images::Images;
 use crate::server::{OpenError, Server};
 use crate::settings::UpstreamSettings;
 use atelier_engine::pool::PoolRole;
 use atelier_engine::port::{
-    Engine, EngineError, EngineEvent, EngineState, Output, Work, WorkError,
+    Delivery, Engine, EngineError, EngineEvent, EngineState, Output, Work, WorkError,
 };
 use atelier_ports::Line;
 use atelier_state::pools::Protocol;
@@ -30,13 +30,16 @@ pub struct PoolSettings {
     /// Holds ComfyUI's `input`, `output` and `temp`, in which the engine deletes its own files;
     /// empty to leave them.
     pub directory: PathBuf,
+    /// Holds the key for ComfyUI's paid API nodes; empty for none.
+    pub comfy_org_key_file: PathBuf,
 }
 
 impl PoolSettings {
     /// Creates settings without a directory.
     #[must_use]
     pub fn new(upstream: UpstreamSettings, protocol: Protocol) -> PoolSettings {
-        PoolSettings { upstream, protocol, directory: PathBuf::new() }
+        let (directory, comfy_org_key_file) = Default::default();
+        PoolSettings { upstream, protocol, directory, comfy_org_key_file }
     }
 }
 
@@ -58,7 +61,7 @@ impl PoolEngine {
     /// # Errors
     /// See [`OpenError`].
     pub fn open(settings: PoolSettings, line: Option<Line>) -> Result<Arc<PoolEngine>, OpenError> {
-        let PoolSettings { upstream, protocol, directory } = settings;
+        let PoolSettings { upstream, protocol, directory, comfy_org_key_file } = settings;
         let (catalog, published) = watch::channel(Bytes::new());
         let role = PoolRole::new(upstream.serves.as_str().into(), protocol, published);
         let server = Arc::new(match protocol {
@@ -67,7 +70,9 @@ impl PoolEngine {
             _ => Server::open(upstream, line)?,
         });
         let api = match protocol {
-            Protocol::ComfyUi => Api::Comfy(Comfy::new(server.clone(), directory, catalog)),
+            Protocol::ComfyUi => {
+                Api::Comfy(Comfy::new(server.clone(), directory, comfy_org_key_file, catalog))
+            }
             _ => Api::Images(Arc::new(Images::new(server.clone()))),
         };
         Ok(Arc::new(PoolEngine { server, api, role }))
@@ -101,8 +106,22 @@ impl Engine for PoolEngine {
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, WorkError>> {
+        Box::pin(async move {
+            let early = Arc::new(InMemory::default());
+            let last = self.deliver(work, events, stop, early.clone()).await?;
+            Ok([early.take(), last].concat())
+        })
+    }
+
+    fn deliver(
+        &self,
+        work: Work,
+        events: mpsc::Sender<EngineEvent>,
+        stop: CancellationToken,
+        delivery: Arc<dyn Delivery>,
+    ) -> BoxFuture<'_, Result<Vec<Output>, WorkError>> {
         match &self.api {
-            Api::Comfy(comfy) => Box::pin(comfy.attempt(work, events, stop)),
+            Api::Comfy(comfy) => Box::pin(comfy.deliver(work, events, stop, delivery)),
             Api::Images(images) => Box::pin(images.attempt(work, events, stop)),
         }
     }

@@ -20,6 +20,10 @@ const CLASS_BYTES_MAX: usize = 256;
 /// Bytes of [`Graph::summary`].
 const SUMMARY_BYTES_MAX: usize = 512;
 
+/// The extensions of model files.
+const MODEL_EXTENSIONS: [&str; 8] =
+    ["safetensors", "sft", "ckpt", "gguf", "pt", "pth", "bin", "onnx"];
+
 /// A graph without cycles, within the limits.
 #[derive(Clone, Debug)]
 pub struct Graph {
@@ -80,6 +84,25 @@ impl Graph {
         strings.filter_map(|(_, text)| InputName::parse(&text)).collect()
     }
 
+    /// Returns a hash of the model files that it names; 0 if there are none. LoRAs are left out,
+    /// because they are quick to change.
+    pub fn models(&self) -> u64 {
+        let strings = self.nodes.iter().flat_map(Node::strings);
+        let models = strings.filter(|(input, text)| is_model_file(text) && !input.contains("lora"));
+        let models = BTreeSet::from_iter(models.map(|(_, text)| text));
+        if models.is_empty() {
+            return 0;
+        }
+        let hash = blake3::hash(Vec::from_iter(models).join("\0").as_bytes());
+        u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("it has 32 bytes"))
+    }
+
+    /// Returns the ids of the nodes that no other node links to. Only outputs among them run.
+    pub fn last_nodes(&self) -> BTreeSet<String> {
+        let sources = BTreeSet::from_iter(self.nodes.iter().flat_map(Node::sources));
+        self.nodes.iter().map(|node| node.id.clone()).filter(|id| !sources.contains(id)).collect()
+    }
+
     /// Replaces each string input for which `replace`, given its name and value, returns another.
     pub fn replace_strings(&mut self, mut replace: impl FnMut(&str, &str) -> Option<String>) {
         for (name, value) in self.nodes.iter_mut().flat_map(|node| &mut node.inputs.0) {
@@ -108,8 +131,7 @@ impl Graph {
         let mut waiting = vec![0_usize; self.nodes.len()];
         let mut consumers = vec![Vec::new(); self.nodes.len()];
         for (at, node) in self.nodes.iter().enumerate() {
-            let sources = node.inputs.0.iter().filter_map(|(_, value)| linked_node(value));
-            for source in sources.filter_map(|id| positions.get(&*id)) {
+            for source in node.sources().filter_map(|id| positions.get(&*id)) {
                 consumers[*source].push(at);
                 waiting[at] += 1;
             }
@@ -156,6 +178,16 @@ impl Node {
     pub fn strings(&self) -> impl Iterator<Item = (&str, String)> {
         self.inputs.0.iter().filter_map(|(name, value)| Some((&**name, string(value)?)))
     }
+
+    /// Walks the ids of the nodes that its inputs link to.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = String> {
+        self.inputs.0.iter().filter_map(|(_, value)| linked_node(value))
+    }
+}
+
+/// Whether a text has the extension of a model's file.
+pub fn is_model_file(text: &str) -> bool {
+    crate::media::extension_of_name(text).is_some_and(|it| MODEL_EXTENSIONS.contains(&&*it))
 }
 
 fn string(value: &RawValue) -> Option<String> {

@@ -1,6 +1,6 @@
 //! What holds for every request and every manifest. Property tests and `make fuzz` both check it.
 
-use crate::{FILES_MAX, INPUT_FILES_MAX, InputName, Manifest, NODES_MAX, Request, json};
+use crate::{INPUT_FILES_MAX, InputName, Manifest, NODES_MAX, Request, json};
 
 /// Bytes of an error, which may quote its input.
 const ERROR_BYTES_MAX: usize = 2 * 1024;
@@ -41,10 +41,11 @@ pub(crate) fn check_manifest(bytes: &[u8]) {
 }
 
 fn check_files(manifest: &Manifest) {
-    assert!(manifest.files.len() <= FILES_MAX);
-    let outputs = manifest.history_outputs(|index, file| {
-        assert_eq!(manifest.files.get(index), Some(file));
-        index.to_string()
+    let results = manifest.results();
+    assert!(results.len() <= crate::packing::RESULT_FILES_MAX);
+    let outputs = manifest.outputs_at(|index, file| {
+        assert_eq!(results.get(index), Some(&file));
+        [index.to_string(), String::new()]
     });
     assert_eq!(outputs.0.len(), manifest.outputs.0.len());
 }

@@ -5,7 +5,7 @@
 //!   client ◄── files + Manifest ◄── stored ◄── worker ◄── history entry
 //! ```
 //!
-//! It does no I/O, and knows no node class: only a server can validate a graph. Whatever it does not
+//! It does no I/O, and knows node classes only from a server's catalog. Whatever it does not
 //! change reaches the server as it was written, because the order of inputs and the digits of numbers
 //! can change a result.
 
@@ -18,14 +18,17 @@ mod input_name;
 #[cfg(test)]
 mod invariants;
 pub mod json;
+mod legacy;
 mod manifest;
 pub mod media;
+pub mod packing;
 mod request;
+pub mod validation;
 
 pub use error::WorkflowError;
-pub use graph::{Graph, INPUT_FILES_MAX, NODES_MAX, Node};
+pub use graph::{Graph, INPUT_FILES_MAX, NODES_MAX, Node, is_model_file};
 pub use input_name::InputName;
-pub use manifest::{FILES_MAX, MANIFEST_BYTES_MAX, Manifest, OutputFile};
+pub use manifest::{FILES_MAX, Frame, MANIFEST_BYTES_MAX, Manifest, OutputFile};
 pub use request::{CLIENT_ID_BYTES_MAX, REQUEST_BYTES_MAX, Request};
 
 #[cfg(test)]

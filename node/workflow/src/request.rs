@@ -66,7 +66,11 @@ impl Request {
         let mut extra_data: Object = take(&mut body, "extra_data")?.unwrap_or_default();
         let removed = CREDENTIALS.into_iter().filter(|key| extra_data.remove(key).is_some());
         let removed_credentials = removed.collect();
-        let client_id: Option<String> = take(&mut body, "client_id")?;
+        let number = body.get("client_id").map(|it| it.get().to_owned());
+        let client_id: Option<String> = match number.filter(|it| it.parse::<f64>().is_ok()) {
+            Some(number) => body.remove("client_id").map(|_| number),
+            None => take(&mut body, "client_id")?,
+        };
         let client_id = client_id.or(take(&mut extra_data, "client_id")?);
         let client_id_bytes = client_id.as_ref().map_or(0, String::len);
         within(client_id_bytes, CLIENT_ID_BYTES_MAX, "bytes of client_id")?;

@@ -106,12 +106,64 @@ fn a_manifest_lists_saved_files_first_and_keeps_other_outputs() {
     let manifest = Manifest::parse(&manifest.to_bytes().expect("small")).expect("it is valid");
     let names = Vec::from_iter(manifest.files.iter().map(|file| &*file.filename));
     assert_eq!(names, ["v.mp4", "p.png"]);
-    let named = json!(manifest.history_outputs(|index, _| index.to_string()));
+    let named = json!(manifest.outputs_at(|index, _| [index.to_string(), String::new()]));
     let video = json!({ "filename": "0", "subfolder": "", "type": "output", "frame_rate": 8 });
     assert_eq!((&named["2"]["gifs"][0], &named["3"]), (&video, &json!({ "text": ["hello"] })));
     assert_eq!(named["1"]["images"][0]["filename"], "1");
-    let many = json!({ "1": { "images": vec![file("a.png", "output"); FILES_MAX + 1] } });
-    assert!(Manifest::of(serde_json::from_value(many).expect("an object")).is_err());
+    let many = |count| {
+        let outputs = json!({ "1": { "images": vec![file("a.png", "output"); count] } });
+        Manifest::of(serde_json::from_value(outputs).expect("an object"))
+    };
+    assert!(many(FILES_MAX + 1).expect("it can be packed").to_bytes().is_err());
+    assert!(many(packing::RESULT_FILES_MAX + 1).is_err());
+}
+
+#[test]
+fn a_packed_file_lies_within_the_parts_and_no_older_reader_takes_a_part_for_it() {
+    let outputs = json!({ "1": { "images": [{ "filename": "a.mp4" }] } });
+    let mut manifest =
+        Manifest::of(serde_json::from_value(outputs).expect("an object")).expect("small");
+    let part = packing::PART_BYTES;
+    let mut hasher = blake3::Hasher::new();
+    let file =
+        packing::PackedFile::new(manifest.files[0].clone(), part - 2, b"", hasher.update(b"12345"));
+    assert_eq!(file.pieces(1..4), [(0, part as usize - 1..part as usize), (1, 0..2)]);
+
+    let mut short = manifest.clone();
+    short.pack(vec![file.clone()], 1);
+    assert!(Manifest::parse(&short.to_bytes().expect("small")).is_err());
+
+    manifest.pack(vec![file], 2);
+    assert_eq!(Manifest::parse(&manifest.to_bytes().expect("small")).as_ref(), Ok(&manifest));
+    assert_eq!(json!(manifest.outputs), json!({ "1": { "images": [{ "packed": 0 }] } }));
+}
+
+#[test]
+fn only_models_and_the_inputs_of_built_in_nodes_are_judged() {
+    let errors = |module: &str, inputs: Value| {
+        let required = json!({
+            "model": [["a.safetensors"]], "sampler": ["COMBO", { "options": ["euler"] }],
+            "image": [[], { "image_upload": true }], "steps": ["INT", { "min": 1, "max": 9 }],
+            "more": ["COMFY_AUTOGROW_V3", {}],
+        });
+        let class = json!({ "python_module": module, "output_node": true, "input": { "required": required } });
+        let graph = json!({ "1": { "class_type": "Any", "inputs": inputs } });
+        let request = Request::parse(graph.to_string().as_bytes()).expect("a graph");
+        let verdict = validation::validate(&request, |_| Some(class.clone()));
+        assert_eq!(verdict.error.is_some(), !verdict.node_errors.is_empty());
+        let errors = verdict.node_errors.values().flat_map(|it| it["errors"].as_array()).flatten();
+        let mut inputs =
+            Vec::from_iter(errors.map(|it| it["extra_info"]["input_name"].to_string()));
+        inputs.sort();
+        inputs.join(" ").replace('"', "")
+    };
+
+    let right =
+        json!({ "model": "a.safetensors", "sampler": "euler", "image": "x.png", "steps": 9.5 });
+    assert_eq!(errors("nodes", right), "");
+    let wrong = json!({ "model": "b.safetensors", "sampler": "other", "steps": 10 });
+    assert_eq!(errors("nodes", wrong.clone()), "image model sampler steps");
+    assert_eq!(errors("custom_nodes.any", wrong), "model");
 }
 
 #[test]

@@ -97,6 +97,34 @@ impl Caller {
         timeout(RESPONSE_MAX, fetch).await.ok()?
     }
 
+    /// Sends a tenant's file to ComfyUI's `/upload/image` of a pool, and returns the name that it gets.
+    pub(super) async fn upload(
+        &self,
+        machine: u64,
+        (pool, tenant): (&str, &str),
+        (name, content): (&str, &[u8]),
+        overwrite: bool,
+    ) -> Option<String> {
+        let part = "--edge\r\nContent-Disposition: form-data; name=";
+        let head = format!(
+            "{part}\"overwrite\"\r\n\r\n{overwrite}\r\n{part}\"image\"; filename=\"{name}\"\r\n\r\n"
+        );
+        let body = Bytes::from([head.as_bytes(), content, b"\r\n--edge--\r\n"].concat());
+        let request = Request::post(format!("/pools/{pool}/upload/image"))
+            .header(header::HOST, "localhost")
+            .header(header::CONTENT_TYPE, "multipart/form-data; boundary=edge")
+            .header(header::CONTENT_LENGTH, body.len())
+            .header("x-tenant", tenant)
+            .body(Body::new(Full::new(body)))
+            .expect("the path is valid");
+
+        let response =
+            self.line_to("browser", &http_address(machine)).oneshot(request).await.ok()?;
+        let reply = response.into_body().collect().await.ok()?.to_bytes();
+        let reply: serde_json::Value = serde_json::from_slice(&reply).ok()?;
+        reply["name"].as_str().map(str::to_owned)
+    }
+
     fn line_to(&self, from: &str, to: &str) -> Line {
         let (line, key) = (self.network.line(from, to), self.key.clone());
         Line::new(service_fn(move |request: Request<Body>| {

@@ -203,7 +203,9 @@ impl Hardware {
     }
 
     pub(super) fn serves_http(&self) -> bool {
-        self.setup.has(Feature::Http) || self.setup.has(Feature::Chat)
+        self.setup.has(Feature::Pool)
+            || self.setup.has(Feature::Http)
+            || self.setup.has(Feature::Chat)
     }
 
     /// Returns what a process has in place of the defaults.

@@ -145,6 +145,8 @@ const FEATURE_BUGS: &[Entry] = &[
         "a random default makes a server's catalog look new, so it is asked again for every workflow"),
     feature("restored-jobs-expire", FeatureBug::RestoredJobsExpire,
         "the age limit purges the jobs of an old backup as soon as it is restored"),
+    feature("overwrite-ignored", FeatureBug::OverwriteIgnored,
+        "an upload with overwrite is acknowledged, and its name keeps the older file"),
     row("backlog-ages-together", World::Core, Bug::Feature(FeatureBug::BacklogAgesTogether),
         "all jobs of an old batch become due at once, and run before every urgent job"),
 ];

@@ -1,10 +1,15 @@
 //! Writes a workflow's files into a directory without replacing any, and prints its texts.
 
 use std::ffi::OsStr;
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use atelier_client::{Client, GenerateError, JobId, JobInfo, WorkflowOutputs, WorkflowText};
+use atelier_client::{
+    Client, GenerateError, JobId, JobInfo, WorkflowFile, WorkflowOutputs, WorkflowText,
+};
+use atelier_files::atomic::{ORDINARY, stage};
+use tempfile::NamedTempFile;
 
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
@@ -48,6 +53,7 @@ pub(crate) async fn deliver(
     let not_fetched = |source| GenerateError::Fetch { job: id, source };
     let outputs = client.workflow_outputs(job).await.map_err(not_fetched)?;
     let directory = directory.unwrap_or_else(|| id.to_string().into());
+    let mut reader = client.file_reader();
     if directory == Path::new(STDOUT) {
         // Previews count only if nothing was saved.
         let count = match outputs.files.iter().filter(|file| file.is_saved).count() {
@@ -58,38 +64,55 @@ pub(crate) async fn deliver(
             let what = format!("standard output takes one file, but job {id} has {count}");
             return Err(Failure::new(Exit::Usage, what).hint(fetch_again));
         };
-        context.output.bytes(&client.artifact(&file.artifact).await.map_err(not_fetched)?)?;
+        let mut bytes = Vec::new();
+        reader.copy(file, &mut bytes).await.map_err(not_fetched)??;
+        context.output.bytes(&bytes)?;
         outputs.texts.iter().for_each(|text| note(&text_lines(text)));
         return Ok(Exit::Ok);
     }
     let mut paths = Vec::new();
     for file in &outputs.files {
-        let bytes = client.artifact(&file.artifact).await.map_err(not_fetched)?;
-        paths.push(write_new(&directory, &file.name, id, &bytes).map_err(|error| {
+        let not_written = |error: io::Error| {
             let what = format!("cannot write {}: {error}", directory.join(&file.name).display());
             Failure::new(Exit::Failed, what).hint(&fetch_again)
-        })?);
+        };
+        let staged =
+            std::fs::create_dir_all(&directory).and_then(|()| stage(&directory, &[], ORDINARY));
+        let mut staged = staged.map_err(not_written)?;
+        reader.copy(file, &mut staged).await.map_err(not_fetched)?.map_err(not_written)?;
+        paths.push(name_new(staged, &directory, file, id).map_err(not_written)?);
     }
     report(context, job, &outputs, &paths, duplicate)?;
     Ok(Exit::Ok)
 }
 
-/// Writes a file under its name, or else with the job's id added. An identical file is reused.
-fn write_new(directory: &Path, name: &str, job: JobId, bytes: &[u8]) -> io::Result<PathBuf> {
-    std::fs::create_dir_all(directory)?;
-    let (stem, extension) = name.rsplit_once('.').expect("the library adds an extension");
-    for path in [directory.join(name), directory.join(format!("{stem}-{job}.{extension}"))] {
+/// Gives a downloaded file its name, or else that with the job's id added. An identical file is reused.
+fn name_new(
+    mut staged: NamedTempFile,
+    directory: &Path,
+    file: &WorkflowFile,
+    job: JobId,
+) -> io::Result<PathBuf> {
+    staged.as_file().sync_all()?;
+    let is_equal = |path: &Path| {
+        let mut hasher = blake3::Hasher::new();
+        File::open(path).and_then(|found| hasher.update_reader(found).map(drop)).is_ok()
+            && hasher.finalize().to_string() == file.artifact.digest
+    };
+
+    let (stem, extension) = file.name.rsplit_once('.').expect("the library adds an extension");
+    for path in [directory.join(&file.name), directory.join(format!("{stem}-{job}.{extension}"))] {
         if let Ok(found) = path.symlink_metadata() {
-            let may_be_equal = found.is_file() && found.len() == bytes.len() as u64;
-            if may_be_equal && std::fs::read(&path).is_ok_and(|found| found == bytes) {
+            if found.is_file() && found.len() == file.artifact.bytes && is_equal(&path) {
                 return Ok(path);
             }
             continue;
         }
         // Another process may take the name meanwhile.
-        match atelier_files::atomic::write_new(&path, bytes) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-            written => return written.map(|()| path),
+        match staged.persist_noclobber(&path) {
+            Ok(_) => return Ok(path),
+            Err(failed) if failed.error.kind() == ErrorKind::AlreadyExists => staged = failed.file,
+            Err(failed) => return Err(failed.error),
         }
     }
     Err(io::Error::other(format!("it exists, and so does {stem}-{job}.{extension}")))

@@ -51,7 +51,7 @@ impl Catalog {
         self.union.classes.contains_key(class)
     }
 
-    /// Whether the pool has workers, and the catalog of each is in this one.
+    /// Whether the pool has workers, and the catalog of each, and of each awaited one, is in this one.
     pub fn is_complete(&self) -> bool {
         self.is_complete
     }
@@ -113,7 +113,8 @@ impl PoolCatalogs {
         let is_merged = |node| {
             record.and_then(|it| it.catalogs.get(&node)).is_some_and(|it| merged.contains(it))
         };
-        let is_complete = workers.peek().is_some() && workers.all(is_merged);
+        let awaited = record.into_iter().flat_map(|it| it.awaited.keys().copied());
+        let is_complete = workers.peek().is_some() && workers.chain(awaited).all(is_merged);
         Ok(Arc::new(Catalog { union, is_complete }))
     }
 

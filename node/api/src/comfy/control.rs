@@ -5,11 +5,13 @@ use super::prompt_id::{self, CHOSEN_BYTES_MAX};
 use super::{Comfy, FINISHED, Scope, UNFINISHED};
 use crate::jobs::DELETE_JOBS_MAX;
 use crate::messages::comfy as text;
+use crate::pools::names::first_job;
 use crate::{RequestContext, beside};
 use atelier_proto::client::v1 as wire;
 use atelier_state::lists::PhaseKind;
 use atelier_state::{CancelCause, JobId, LogIndex, State};
 use atelier_workflow::Request;
+use atelier_workflow::validation::{Verdict, validate};
 use futures_util::future::try_join_all;
 use tonic::{Code, Status};
 
@@ -27,11 +29,50 @@ pub enum Chosen {
 }
 
 impl Comfy {
+    /// Checks a prompt against what the pool's present and awaited servers have. A retry passes, and
+    /// so does any prompt while a catalog is missing or the pool has no worker.
+    ///
+    /// # Errors
+    /// As [`Pools::comfy_pool`](crate::services::Pools::comfy_pool).
+    pub async fn validate_prompt(
+        &self,
+        context: &RequestContext,
+        pool: &str,
+        key: &str,
+        request: &Request,
+    ) -> Result<Verdict, Status> {
+        let judge = || async {
+            let Ok(pool) = self.pools.comfy_pool(context, pool).await else {
+                return Ok(Verdict::default());
+            };
+            let (catalog, request) =
+                (self.pools.catalogs.pool_catalog(&pool).await?, request.clone());
+            if !catalog.is_complete() {
+                return Ok(Verdict::default());
+            }
+            let describe = move |class: &str| serde_json::from_slice(&catalog.class(class)?).ok();
+            self.requests.beside(move || Ok(validate(&request, describe))).await
+        };
+        let verdict = judge().await?;
+        if verdict.error.is_none() {
+            return Ok(verdict);
+        }
+
+        // Only the newest state may refuse.
+        let state = self.current_state(context).await?;
+        let mut job = self.job_for(context, request.prompt_id.as_deref(), key.to_owned())?;
+        context.tenant_of("").clone_into(&mut job.tenant);
+        match first_job(&state, &job) {
+            Some(_) => Ok(Verdict::default()),
+            None => judge().await,
+        }
+    }
+
     /// Accepts a prompt. Its `prompt_id`, or else `key` unless that is empty, makes a retry safe.
     ///
     /// # Errors
     /// As [`Pools::submit_workflow`](crate::services::Pools::submit_workflow); ALREADY_EXISTS if the id is another prompt's, or was that
-    /// of a deleted one; INVALID_ARGUMENT if the graph names an upload by its original name.
+    /// of a deleted one.
     pub async fn submit_prompt(
         &self,
         context: &RequestContext,
@@ -42,9 +83,6 @@ impl Comfy {
         self.settled.start(self);
         let chosen = request.prompt_id.clone();
         let job = self.job_for(context, chosen.as_deref(), key)?;
-        let is_retry = self.replica.state().job(crate::convert::job_id(&job.job_id)?).is_some();
-        let request =
-            if is_retry { request } else { self.check_upload_names(context, request).await? };
         let submitted = self.pools.submit_workflow(context, job, pool, request).await;
         let reply = submitted.map_err(|status| match (&chosen, status.code()) {
             (Some(id), Code::AlreadyExists) => {
@@ -85,8 +123,8 @@ impl Comfy {
         Ok(wire::SubmitRequest { job_id: job.to_string(), idempotency_key, ..Default::default() })
     }
 
-    /// Cancels the caller's prompt with an id. Without one it cancels those that run, or else the
-    /// oldest that waits, which would be running on a server of its own.
+    /// Cancels the caller's prompt with an id. Without one it cancels the oldest that runs, or else
+    /// the oldest that waits, which would be running on a server of its own.
     ///
     /// # Errors
     /// As [`Pools::comfy_pool`](crate::services::Pools::comfy_pool); PERMISSION_DENIED if the id is another caller's.
@@ -102,11 +140,29 @@ impl Comfy {
             }
             let mut jobs = own_jobs(state, scope, &[PhaseKind::Leased], &Chosen::All)?;
             if jobs.is_empty() {
-                jobs.extend(own_jobs(state, scope, &[PhaseKind::Queued], &Chosen::All)?.first());
+                jobs = own_jobs(state, scope, &[PhaseKind::Queued], &Chosen::All)?;
             }
+            jobs.truncate(1);
             Ok(jobs)
         };
         self.cancel_all(context, self.choose(context, pool, choose).await?).await
+    }
+
+    /// Cancels prompts of the caller that wait or run, and returns whether there were any.
+    ///
+    /// # Errors
+    /// As [`Comfy::interrupt_prompts`].
+    pub async fn cancel_prompts(
+        &self,
+        context: &RequestContext,
+        pool: &str,
+        chosen: Chosen,
+    ) -> Result<bool, Status> {
+        let choose =
+            move |state: &State, scope: &Scope| own_jobs(state, scope, &UNFINISHED, &chosen);
+        let jobs = self.choose(context, pool, choose).await?;
+        let has_any = !jobs.is_empty();
+        self.cancel_all(context, jobs).await.map(|()| has_any)
     }
 
     /// Cancels prompts of the caller that wait.

@@ -1,8 +1,9 @@
 //! Describes one prompt. Its graph and outputs are cached, because clients poll for them.
 
 use super::cache::Cache;
-use super::{Comfy, files, prompt_id};
+use super::{Comfy, prompt_id};
 use crate::messages::comfy as text;
+use crate::pools::file_path::place_of_result;
 use atelier_engine::pool::workflow_of;
 use atelier_state::{CancelCause, Digest, Job, JobId, LogIndex, Phase};
 use atelier_workflow::json::{Object, raw};
@@ -24,6 +25,8 @@ pub struct Prompt {
     pub id: String,
     /// Its place in the order of acceptance.
     pub number: u64,
+    /// When it was accepted, in milliseconds since 1970; 0 if that is not known yet.
+    pub accepted_ms: u64,
     /// `None` if the reply has no room for it, or it cannot be read now.
     pub submitted: Option<Box<Submitted>>,
 }
@@ -83,11 +86,16 @@ pub(super) struct Entries {
 
 impl Prompt {
     pub(super) fn of(job: &Job) -> Prompt {
-        Prompt { id: prompt_id::of(job), number: job.sequence, submitted: None }
+        Prompt {
+            id: prompt_id::of(job),
+            number: job.sequence,
+            accepted_ms: job.submit.submitted_ms,
+            submitted: None,
+        }
     }
 
     pub(super) fn unnumbered(id: String) -> Prompt {
-        Prompt { id, number: 0, submitted: None }
+        Prompt { id, number: 0, accepted_ms: 0, submitted: None }
     }
 }
 
@@ -133,7 +141,7 @@ impl Comfy {
         }
         let (manifest, job) = (self.results.manifest_of(job).await?, job.clone());
         let render = move || {
-            let outputs = manifest.history_outputs(|index, file| files::name(&job, index, file));
+            let outputs = manifest.outputs_at(|index, file| place_of_result(&job, index, file));
             Ok(Object::from_iter(outputs.0.into_iter().map(|(node, it)| (node, raw(&it)))))
         };
         let outputs = Arc::new(self.requests.beside(render).await?);

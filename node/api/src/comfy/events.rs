@@ -3,8 +3,11 @@
 //! Starts and ends come from the replicated state, so a stream has each once, an end follows its
 //! commit, and failed attempts are not seen. Nothing is produced before the client asks for it: a
 //! slow one misses progress, and never an end.
+//!
+//! Prompts run in parallel, but a stream tells of one at a time, as ComfyUI's does: previews name no
+//! prompt, and some clients take any end for that of their prompt. The others wait for their turn.
 
-use super::entries::Ended;
+use super::entries::{Ended, Outcome};
 use super::lists::newest_ended;
 use super::prompt_id::{self, Owner};
 use super::{Comfy, FINISHED, Scope, UNFINISHED, replay};
@@ -12,6 +15,7 @@ use crate::error::unavailable;
 use crate::jobs::notifier::{Sight, WAITS_MAX};
 use crate::limits::fair_semaphore::Share;
 use crate::messages::{comfy as text, errors};
+use crate::results::ResultFile;
 use crate::{JobWaiter, RequestContext, beside, denied};
 use atelier_auth::{Denial, Rule};
 use atelier_engine::pool::{NODE_STAGE_PREFIX, workflow_of};
@@ -19,6 +23,7 @@ use atelier_engine::port::{EngineStep, Preview};
 use atelier_state::lists::PhaseKind;
 use atelier_state::pools::Protocol;
 use atelier_state::{FencingToken, Job, JobId, Lease, LogIndex, State};
+use atelier_workflow::Frame;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, AbortHandle, BoxStream, FuturesUnordered, SelectAll};
@@ -36,6 +41,8 @@ const STEPS_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_m
 const LEADER_CHECK: Duration = Duration::from_secs(10);
 /// Failed checks in a row after which the client is sent to another node.
 const LEADERLESS_CHECKS_MAX: u32 = 6;
+/// How long a prompt keeps its turn while it waits for another attempt.
+const RETRY_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Finished jobs of a pool that are searched for ends that a client has missed.
 const SEARCHED_MAX: usize = 16_384;
 
@@ -56,6 +63,8 @@ pub enum PromptEvent {
     Progress(String, String, u32, u32),
     /// An image from a worker, which has not been checked.
     Preview(Bytes),
+    /// A node, named by its id, has sent a file over the socket. It comes just before the end.
+    Sent(String, String, Frame, Bytes),
     /// It is in the history of every node.
     Ended(Box<Ended>),
 }
@@ -83,10 +92,16 @@ struct Follower {
     /// The last [`PromptEvent::Remaining`].
     remaining: usize,
     leaderless_checks: u32,
-    // Jobs move from `found` through `jobs` to `ended`.
+    // Jobs move from `found` through `jobs` and `ended` to `ending`.
     found: VecDeque<Arc<Job>>,
     jobs: BTreeMap<JobId, Followed>,
     ended: VecDeque<Arc<Job>>,
+    ending: Option<Ending>,
+    /// The job whose events are sent now.
+    turn: Option<JobId>,
+    /// Those of `jobs` that have begun or ended, and wait for their turn.
+    ready: VecDeque<JobId>,
+    retry_wait: BoxFuture<'static, ()>,
     /// At most those of one change or step.
     events: VecDeque<PromptEvent>,
     changes: FuturesUnordered<BoxFuture<'static, (JobId, Sight)>>,
@@ -100,11 +115,19 @@ struct Follower {
 struct Followed {
     /// As it was last seen.
     job: Arc<Job>,
+    /// Whether its start has been sent.
     is_started: bool,
+    is_over: bool,
     attempt: Option<Attempt>,
     /// A node that shuts down waits for the job.
     _waiter: JobWaiter,
     _share: Share,
+}
+
+/// The end of a prompt, and the files that are sent before it, each with its node.
+struct Ending {
+    ended: Ended,
+    files: VecDeque<(String, Frame, ResultFile)>,
 }
 
 struct Attempt {
@@ -160,6 +183,10 @@ impl Comfy {
             found: found.into(),
             jobs: BTreeMap::new(),
             ended: VecDeque::new(),
+            ending: None,
+            turn: None,
+            ready: VecDeque::new(),
+            retry_wait: std::future::pending().boxed(),
             events: [PromptEvent::Remaining(unfinished)].into(),
             changes: FuturesUnordered::new(),
             steps: SelectAll::new(),
@@ -174,6 +201,17 @@ impl Comfy {
         };
         Ok(stream::try_unfold(follower, next).boxed())
     }
+
+    async fn ending_of(&self, job: &Job) -> Result<Ending, Status> {
+        let (ended, mut files) = (self.describe_end(job).await?, VecDeque::new());
+        if let Outcome::Succeeded(_) = ended.outcome {
+            let manifest = self.results.manifest_of(job).await?;
+            files.extend(manifest.results().into_iter().enumerate().filter_map(|(at, file)| {
+                Some((file.node.clone(), file.frame?, ResultFile::of_job(job, &manifest, at)?))
+            }));
+        }
+        Ok(Ending { ended, files })
+    }
 }
 
 impl Follower {
@@ -185,14 +223,24 @@ impl Follower {
             if let Some(event) = self.events.pop_front() {
                 return Ok(event);
             }
+            if let Some(ending) = self.ending.take() {
+                return self.continue_ending(ending).await;
+            }
             if let Some(job) = self.ended.pop_front() {
-                let comfy = &self.comfy;
-                let ended = comfy.patiently(&self.context, || comfy.describe_end(&job)).await?;
-                return Ok(PromptEvent::Ended(Box::new(ended)));
+                self.ending =
+                    Some(self.comfy.patiently(&self.context, || self.comfy.ending_of(&job)).await?);
+                continue;
             }
             if let Some(job) = self.found.pop_front() {
                 self.follow(job)?;
                 tokio::task::coop::consume_budget().await;
+                continue;
+            }
+            if self.turn.is_none()
+                && let Some(job) = self.ready.pop_front()
+            {
+                self.turn = Some(job);
+                self.narrate(job);
                 continue;
             }
             let remaining = self.unfinished.max(self.jobs.len());
@@ -201,6 +249,17 @@ impl Follower {
             }
             self.wait().await?;
         }
+    }
+
+    async fn continue_ending(&mut self, mut ending: Ending) -> Result<PromptEvent, Status> {
+        let Some((node, frame, file)) = ending.files.pop_front() else {
+            return Ok(PromptEvent::Ended(Box::new(ending.ended)));
+        };
+        let (comfy, context) = (&self.comfy, &self.context);
+        let content = comfy.patiently(context, || comfy.results.read_whole(context, &file)).await?;
+        let event = PromptEvent::Sent(ending.ended.prompt.id.clone(), node, frame, content);
+        self.ending = Some(ending);
+        Ok(event)
     }
 
     async fn wait(&mut self) -> Result<(), Status> {
@@ -212,6 +271,7 @@ impl Follower {
             Some((job, sight)) = self.changes.next() => self.examine(job, sight),
             _ = closing => return Err(unavailable(errors::node_shutting_down(), None)),
             () = &mut self.search => self.search(),
+            () = &mut self.retry_wait => self.end_turn(),
             () = &mut self.replay => self.replay().await?,
             () = &mut self.leader_check => self.check_leader()?,
             Some((job, step)) = self.steps.next() => self.report(job, step),
@@ -240,43 +300,72 @@ impl Follower {
         let share =
             notifier.waits.of(&self.context.principal.client).take(1).ok_or_else(too_many)?;
         let sight = notifier.watch(id, &self.comfy.replica.view());
-        let mut waiter = self.comfy.jobs.waiter(&id.to_string(), false);
-        // A socket that closes cancels nothing.
-        waiter.told();
-        // An earlier socket was sent its start.
-        let is_started = job.accepted <= self.opened && job.leases > 0;
-        let followed = Followed { job, is_started, attempt: None, _waiter: waiter, _share: share };
+        let waiter = self.comfy.jobs.prompt_waiter(&id.to_string());
+        // An earlier socket was sent the start of the first one that runs.
+        let is_first = self.turn.is_none() && self.ready.is_empty();
+        let is_started = is_first && job.accepted <= self.opened && job.leases > 0;
+        let followed = Followed {
+            job,
+            is_started,
+            is_over: false,
+            attempt: None,
+            _waiter: waiter,
+            _share: share,
+        };
         self.jobs.insert(id, followed);
         self.examine(id, sight);
         Ok(())
     }
 
     fn examine(&mut self, id: JobId, mut sight: Sight) {
-        let Some(mut followed) = self.jobs.remove(&id) else { return };
+        let Some(followed) = self.jobs.get_mut(&id) else { return };
         let state = self.comfy.replica.state();
         // After a purge, another tenant may use the id.
         let current = state.job_shared(id).filter(|job| job.accepted == followed.job.accepted);
-        let is_over = current.is_none_or(|job| job.phase.is_terminal());
+        followed.is_over = current.is_none_or(|job| job.phase.is_terminal());
         if let Some(job) = current {
             followed.job = job.clone();
         }
-        if !followed.is_started && (is_over || followed.job.leases > 0) {
-            followed.is_started = true;
+
+        let has_news = followed.is_over || followed.job.lease().is_some();
+        if !followed.is_over {
+            self.changes.push(Box::pin(async move {
+                sight.changed().await;
+                (id, sight)
+            }));
+        }
+        if self.turn == Some(id) {
+            self.narrate(id);
+        } else if has_news && !self.ready.contains(&id) {
+            self.ready.push_back(id);
+        }
+    }
+
+    /// Brings the client up to date with the job whose turn it is.
+    fn narrate(&mut self, id: JobId) {
+        let Some(mut followed) = self.jobs.remove(&id) else { return self.end_turn() };
+        if !std::mem::replace(&mut followed.is_started, true) {
             self.events.push_back(PromptEvent::Started(prompt_id::of(&followed.job)));
         }
-        if is_over {
+        if followed.is_over {
             self.ended.push_back(followed.job);
-            return;
+            return self.end_turn();
         }
+
         let lease = followed.job.lease();
         if lease.map(|it| it.token) != followed.attempt.as_ref().map(|it| it.token) {
             followed.attempt = lease.map(|lease| self.follow_steps(id, lease));
         }
+        self.retry_wait = match lease {
+            Some(_) => std::future::pending().boxed(),
+            None => self.comfy.clock.sleep(RETRY_WAIT_MAX),
+        };
         self.jobs.insert(id, followed);
-        self.changes.push(Box::pin(async move {
-            sight.changed().await;
-            (id, sight)
-        }));
+    }
+
+    fn end_turn(&mut self) {
+        self.turn = None;
+        self.retry_wait = std::future::pending().boxed();
     }
 
     fn follow_steps(&mut self, job: JobId, lease: &Lease) -> Attempt {

@@ -37,9 +37,18 @@ const SEARCHED_MAX: usize = 16_384;
 pub struct Queue {
     /// With those that have just ended.
     pub running: Vec<Prompt>,
+    /// How many at the end of `running` have ended.
+    ended: usize,
     /// The oldest first, with those in back-off.
     pub pending: Vec<Prompt>,
     _turn: Share,
+}
+
+impl Queue {
+    /// Returns the running prompts that have not ended.
+    pub fn unfinished_running(&self) -> &[Prompt] {
+        &self.running[..self.running.len() - self.ended]
+    }
 }
 
 /// Prompts that have ended. It counts against the limit on lists until it is dropped.
@@ -95,13 +104,30 @@ impl Comfy {
             let first = running.iter().chain(&pending).take(ENTRIES_MAX);
             let first = Vec::from_iter(first.filter_map(|it| state.job_shared(it.id()).cloned()));
             let prompts = |jobs: Vec<&Job>| Vec::from_iter(jobs.into_iter().map(Prompt::of));
-            (prompts(running), prompts(pending), first)
+            let ended = running.iter().filter(|job| job.phase.is_terminal()).count();
+            (prompts(running), ended, prompts(pending), first)
         };
-        let (mut running, mut pending, first) = beside(walk).await?;
+        let (mut running, ended, mut pending, first) = beside(walk).await?;
         let jobs = first.iter().map(AsRef::as_ref);
         let prompts = Vec::from_iter(running.iter_mut().chain(&mut pending).zip(jobs));
         self.add_graphs(prompts, GRAPHS_BYTES_MAX).await;
-        Ok(Queue { running, pending, _turn: turn })
+        Ok(Queue { running, ended, pending, _turn: turn })
+    }
+
+    /// Returns an unfinished prompt of the caller's tenant, and whether it runs.
+    ///
+    /// # Errors
+    /// As [`Comfy::count_prompts`].
+    pub async fn find_unfinished_prompt(
+        &self,
+        context: &RequestContext,
+        pool: &str,
+        id: &str,
+    ) -> Result<Option<(Prompt, bool)>, Status> {
+        let scope = self.scope(context, pool).await?;
+        let state = self.current_state(context).await?;
+        let job = prompt_id::find(&state, &scope.tenant, id).filter(|it| !it.phase.is_terminal());
+        Ok(job.map(|job| (Prompt::of(job), job.lease().is_some())))
     }
 
     /// Lists finished prompts of the caller's tenant.

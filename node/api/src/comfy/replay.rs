@@ -6,7 +6,8 @@
 //!
 //! - a client has acknowledged it to this node; or
 //! - the client has submitted another prompt since. If its prompts overlap, it may have done that
-//!   while it was disconnected, so this counts only for older ends.
+//!   while it was disconnected, so this counts only for older ends, and not for one that may have
+//!   waited for its turn behind another prompt.
 
 use super::Comfy;
 use super::cache::Cache;
@@ -40,10 +41,14 @@ pub(super) fn missed(mut jobs: Vec<Arc<Job>>, opened: LogIndex, now_ms: u64) -> 
         |job: &Job, later: &Job| job.phase.is_terminal() && job.finished < later.accepted;
     let overlap = jobs.windows(2).any(|pair| !precedes(&pair[0], &pair[1]));
     let Some(newest) = jobs.last().cloned() else { return jobs };
+    let is_fresh = |job: &Job| now_ms.saturating_sub(job.finished_ms) < OVERLAPPING_AGE_MS_MAX;
+    let may_have_turn =
+        |job: &&Arc<Job>| job.leases > 0 && (!job.phase.is_terminal() || is_fresh(job));
+    let held_since = jobs.iter().filter(may_have_turn).map(|job| job.accepted).min();
     jobs.retain(|job| {
-        let is_fresh = now_ms.saturating_sub(job.finished_ms) < OVERLAPPING_AGE_MS_MAX;
+        let is_held = held_since.is_some_and(|since| since < job.finished);
         let is_earlier = job.phase.is_terminal() && job.finished <= opened;
-        is_earlier && (!precedes(job, &newest) || (overlap && is_fresh))
+        is_earlier && (!precedes(job, &newest) || (overlap && (is_fresh(job) || is_held)))
     });
     jobs.sort_by_key(|job| job.finished);
     jobs

@@ -18,9 +18,13 @@ crate::message_catalog! {
     pub(crate) comfy_file_not_found(name) =
         "no file is called \"{name}\"; use a name from /history or /upload/image. Files are \
          deleted with their job";
-    pub(crate) upload_name_ignored(original, name) =
-        "the workflow names \"{original}\", but that upload is called {name}; put the name that \
-         /upload/image returns into the workflow";
+    pub(crate) upload_expired(name) =
+        "the upload \"{name}\" has made room for the tenant's newer ones; upload it again. An admin \
+         can raise uploads.tenant_mb_max";
+    pub(crate) result_too_large(limit) =
+        "the file has more than {limit} bytes, so it can only be downloaded; use a smaller one";
+    pub(crate) mask_of_other_size(mask, image) =
+        "the mask has {mask} pixels, and its original {image}; send a mask of the same size";
     pub(crate) socket_follows_too_many(limit) =
         "this node, which follows at most {limit} jobs for its clients, can follow no more for \
          this one; poll /history instead, or use another node";

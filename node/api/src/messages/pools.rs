@@ -42,8 +42,8 @@ crate::message_catalog! {
         "node {node} has the class {class}, which no worker of the pool \"{pool}\" has; install \
          that custom node, or use another pool";
     pub(crate) workflow_class_unsupported(node, class) =
-        "node {node} has the class {class}, whose images cannot be stored; use SaveImage or \
-         PreviewImage";
+        "node {node} has the class {class}, whose images a node or worker of release 0.3 cannot \
+         store; upgrade them all, or use SaveImage";
     pub(crate) workflow_input_not_found(name) =
         "the input {name} has expired, or was uploaded for another tenant; upload the file again, \
          and use the name that is returned";
@@ -53,6 +53,8 @@ crate::message_catalog! {
     pub workflow_not_found(job) = "job {job} is not a workflow";
     pub workflow_without_outputs(job) =
         "job {job} has no outputs: it is not a workflow, or has not succeeded";
+    pub workflow_file_not_found(job, index) =
+        "job {job} has no file {index}; its outputs list the files of a workflow that has succeeded";
     pub(crate) workflow_manifest_invalid(job) =
         "the worker of job {job} stored an invalid description of its outputs; read its files with \
          the native API, and check that worker";

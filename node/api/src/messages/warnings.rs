@@ -39,8 +39,8 @@ crate::message_catalog! {
 
     // Warnings about workflows.
     pub(crate) workflow_credential_removed(field) =
-        "{field} was removed from extra_data, so that it reaches no backup; nodes that need it \
-         will fail";
+        "{field} was removed from extra_data, so that it reaches no backup; paid API nodes need \
+         engine.comfy_org_key_file on the pool's workers";
     pub(crate) workflow_option_ignored(field) =
         "{field} was ignored: a workflow takes its models, prompts and seeds from its graph";
 

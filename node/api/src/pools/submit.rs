@@ -4,6 +4,7 @@
 //! state and never proposed: if its first job were purged meanwhile, it would be accepted as a new
 //! job whose inputs nobody has checked.
 
+use super::names::{Resolved, first_workflow, path_in};
 use super::{Pools, admitting_pool, default_pool};
 use crate::admission::Admitted;
 use crate::convert::{self, NewJob};
@@ -16,14 +17,14 @@ use atelier_ports::view::View;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
 use atelier_state::lists::PhaseKind;
-use atelier_state::{Digest, Refusal, Reply, State, Submit};
-use atelier_workflow::{InputName, Request, WorkflowError};
+use atelier_state::{Digest, Refusal, Reply, State, Submit, features};
+use atelier_workflow::{INPUT_FILES_MAX, InputName, Request, WorkflowError};
 use bytes::Bytes;
 use prost::Message;
 use std::collections::BTreeSet;
 use tonic::{Code, Status};
 
-/// The class that sends its images over the WebSocket, and leaves no result.
+/// The class that sends its images over the WebSocket, which a worker of release 0.3 loses.
 const SOCKET_OUTPUT_CLASS: &str = "SaveImageWebsocket";
 
 /// A workflow in the form in which it is checked and stored.
@@ -103,8 +104,13 @@ impl Pools {
         job.tenant = context.tenant_of(&job.tenant).to_owned();
         let warnings = warnings_of(&job, &request);
         job.warnings.extend(warnings);
-        let workflow =
-            self.requests.beside(move || Ok(Workflow::of(request))).await?.map_err(invalid)?;
+        let resolved = self.resolve_names(context, &job, &request).await?;
+        // A retry has the parameters of its first job, which an older release may have accepted.
+        let state = self.replica.state();
+        let has_models = first_workflow(&state, &job)
+            .map_or(state.features() >= features::RESILIENCE, |first| first.models != 0);
+        let read = move || Ok(Workflow::of(request, &resolved, has_models));
+        let workflow = self.requests.beside(read).await?.map_err(invalid)?;
         let job = convert::new_workflow(job, workflow.parameters.clone(), context)?;
 
         let timeout = self.replica.time_left(context, begun);
@@ -182,7 +188,9 @@ impl Pools {
     /// Refuses a node class that cannot run. While a catalog is missing, the workers decide.
     async fn check_classes(&self, pool: &str, workflow: &Workflow) -> Result<(), Status> {
         let mut classes = workflow.classes.iter();
-        if let Some((node, class)) = classes.clone().find(|it| it.1 == SOCKET_OUTPUT_CLASS) {
+        if let Some((node, class)) = classes.clone().find(|it| it.1 == SOCKET_OUTPUT_CLASS)
+            && has_older_worker(&self.replica.state(), pool)
+        {
             return Err(text::workflow_class_unsupported(node, class).status(Code::InvalidArgument));
         }
         let catalog = self.catalogs.pool_catalog(pool).await.ok().filter(|it| it.is_complete());
@@ -196,11 +204,29 @@ impl Pools {
 }
 
 impl Workflow {
-    fn of(request: Request) -> Result<Workflow, WorkflowError> {
+    fn of(
+        mut request: Request,
+        resolved: &Resolved,
+        has_models: bool,
+    ) -> Result<Workflow, WorkflowError> {
+        request
+            .graph
+            .replace_strings(|input, text| path_in(input, text).and(resolved.get(text).cloned()));
         let (nodes, inputs) = (request.graph.nodes(), request.graph.input_files());
+        if inputs.len() > INPUT_FILES_MAX {
+            return Err(WorkflowError::TooLarge { what: "input files", limit: INPUT_FILES_MAX });
+        }
+
+        let names = Vec::from_iter(inputs.iter().map(InputName::to_string));
+        let resolved = resolved.iter().filter_map(|(name, input)| {
+            let input = names.iter().position(|it| it == input)? as u32;
+            Some(wire::ResolvedName { name: name.clone(), input })
+        });
         let classes = nodes.iter().map(|node| (node.id.clone(), node.class_type.clone())).collect();
         let mut parameters = wire::Workflow {
-            inputs: inputs.iter().map(InputName::to_string).collect(),
+            resolved: resolved.collect(),
+            inputs: names,
+            models: if has_models { request.graph.models() } else { 0 },
             client_id: request.client_id.clone().unwrap_or_default(),
             nodes: nodes.len() as u32,
             summary: request.graph.summary(),
@@ -210,6 +236,13 @@ impl Workflow {
         parameters.request = Digest(*blake3::hash(&stored).as_bytes()).to_string();
         Ok(Workflow { stored, parameters: parameters.encode_to_vec().into(), inputs, classes })
     }
+}
+
+/// Whether a pool may have a worker of release 0.3, which reports a catalog and no contents.
+fn has_older_worker(state: &State, name: &str) -> bool {
+    let Some(pool) = state.pool(name) else { return false };
+    let is_older = |node| pool.catalogs.contains_key(&node) && !pool.contents.contains_key(&node);
+    state.features() < features::RESILIENCE || state.nodes_of(Some(name)).any(|it| is_older(it.0))
 }
 
 /// Returns the pool that a request means. A retry that names none means that of its first job.

@@ -1,6 +1,6 @@
 //! Reads the stored request of a workflow, and the manifest of its result.
 
-use super::Results;
+use super::{ResultFile, Results};
 use crate::comfy::cache::Cache;
 use crate::error::not_fetched;
 use crate::messages::pools as text;
@@ -33,18 +33,45 @@ impl Results {
             return Err(invalid());
         }
         let manifest = match self.manifests.get(&stored.digest) {
-            Some(manifest) => manifest,
+            Some(manifest) => Some(manifest),
             None => {
                 let json = self.artifacts.fetch(stored.digest).await.map_err(not_fetched)?;
-                let parse = move || Ok(Manifest::parse(&json).map(|it| (it, weight_of(&json))));
-                let (manifest, weight) =
-                    self.requests.beside(parse).await?.map_err(|_| invalid())?;
-                let manifest = Arc::new(manifest);
-                self.manifests.insert(stored.digest, manifest.clone(), weight);
-                manifest
+                self.parse_manifest(stored.digest, json).await?
             }
         };
-        (manifest.files.len() == job.files().len()).then_some(manifest).ok_or_else(invalid)
+        manifest.filter(|it| it.files.len() == job.files().len()).ok_or_else(invalid)
+    }
+
+    /// Returns a file of a workflow that the caller has read, and that may have been purged since;
+    /// `None` if it has no such file.
+    ///
+    /// # Errors
+    /// As [`Results::read_artifact`].
+    pub async fn result_file(
+        &self,
+        context: &RequestContext,
+        job: &wire::Job,
+        index: usize,
+    ) -> Result<Option<ResultFile>, Status> {
+        let name = job.workflow.as_ref().map_or("", |workflow| &workflow.manifest);
+        let Ok(digest) = name.parse() else { return Ok(None) };
+        let manifest = match self.manifests.get(&digest) {
+            Some(manifest) => Some(manifest),
+            None => self.parse_manifest(digest, self.read_artifact(context, name).await?).await?,
+        };
+        let stored = job.artifacts.iter().map(|file| (file.digest.clone(), file.bytes));
+        Ok(manifest.and_then(|manifest| ResultFile::of(&manifest, stored.collect(), index)))
+    }
+
+    async fn parse_manifest(
+        &self,
+        digest: Digest,
+        json: Bytes,
+    ) -> Result<Option<Arc<Manifest>>, Status> {
+        let parse = move || Ok(Manifest::parse(&json).map(|it| (Arc::new(it), weight_of(&json))));
+        let Ok((manifest, weight)) = self.requests.beside(parse).await? else { return Ok(None) };
+        self.manifests.insert(digest, manifest.clone(), weight);
+        Ok(Some(manifest))
     }
 
     /// Returns the stored request of a workflow that the caller has read.

@@ -42,6 +42,8 @@ pub enum Owner {
     Upload,
     /// A pool, by its name, whose workers have reported their node classes and models.
     Catalog(String),
+    /// An upload that has a name for workflows.
+    NamedUpload,
 }
 
 /// How well a blob is kept. Each level includes those before it.
@@ -66,7 +68,10 @@ pub fn needs(state: &State) -> impl Iterator<Item = Need> + '_ {
         let need = |digest| Need::image(digest, Owner::Catalog(name.to_owned()), Care::Replicated);
         Vec::from_iter(pool.distinct_catalogs().into_iter().map(need))
     });
-    registered(state).chain(catalogs).chain(state.jobs().flat_map(|(_, job)| of_job(job)))
+    let uploads =
+        state.named_digests().map(|it| Need::image(it, Owner::NamedUpload, Care::Replicated));
+    let jobs = state.jobs().flat_map(|(_, job)| of_job(job));
+    registered(state).chain(catalogs).chain(uploads).chain(jobs)
 }
 
 /// The part of [`needs`] that the registry names.
@@ -125,13 +130,16 @@ impl Need {
         Need { digest, file: None, owner, care }
     }
 
-    /// Whether its job is purged or archived in a later state, or its catalog replaced, so that its
-    /// blob may be deleted.
+    /// Whether its job is purged or archived in a later state, or its catalog or named upload
+    /// replaced, so that its blob may be deleted.
     pub(crate) fn has_lapsed(&self, state: &State) -> bool {
         if let Owner::Catalog(pool) = &self.owner {
             return state
                 .pool(pool)
                 .is_none_or(|it| !it.distinct_catalogs().contains(&self.digest));
+        }
+        if self.owner == Owner::NamedUpload {
+            return !state.named_digests().any(|digest| digest == self.digest);
         }
         self.owner.job().is_some_and(|job| state.job(job).is_none())
             || matches!(self.owner, Owner::Result(_)) && state.is_archived(&self.digest)
@@ -174,7 +182,7 @@ impl Owner {
             Owner::Input(_) => ("input", "an input image of job "),
             Owner::Result(_) => ("result", "an image of job "),
             Owner::Probe => ("probe", "a probe image of the rollout"),
-            Owner::Upload => ("upload", "an uploaded image"),
+            Owner::Upload | Owner::NamedUpload => ("upload", "an uploaded image"),
             Owner::Catalog(_) => ("catalog", "a catalog of pool "),
         }
     }

@@ -48,6 +48,13 @@ struct Entry {
     refused: Option<(u64, u64)>,
 }
 
+impl Space {
+    /// Returns the highest limit that a tenant can have.
+    pub(super) fn tenant_bytes_max(self) -> u64 {
+        self.setting.min(self.size / 4)
+    }
+}
+
 impl Ledger {
     pub(super) fn total(&self) -> u64 {
         self.total
@@ -87,7 +94,7 @@ impl Ledger {
         let for_all = space.free.saturating_add(self.total - self.unwritten) / 2;
         let limit = space.setting.min(for_all.saturating_sub(self.total - used) / 2);
         let limit = if is_copy { limit.saturating_add(limit / 2) } else { limit };
-        let highest = space.setting.min(space.size / 4);
+        let highest = space.tenant_bytes_max();
         if self.has(digest) || used + bytes <= limit {
             Ok(())
         } else if bytes > highest {

@@ -5,7 +5,7 @@
 use crate::liveness::Liveness;
 use atelier_ports::view::View;
 use atelier_state::command::Command;
-use atelier_state::placement::place;
+use atelier_state::placement::place_by_models;
 use atelier_state::roster::{Node, NodeId};
 use atelier_state::state::State;
 use std::collections::BTreeSet;
@@ -62,7 +62,9 @@ impl Scheduler {
         if view.state.queued_count() == 0 {
             return Vec::new();
         }
-        place(&view.state, &self.trusted, limit).into_iter().map(Command::Assign).collect()
+        let assigns =
+            place_by_models(&view.state, &self.trusted, limit, atelier_engine::pool::models_of);
+        assigns.into_iter().map(Command::Assign).collect()
     }
 
     /// Names those who may be given work, as of the last round.

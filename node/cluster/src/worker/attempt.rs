@@ -5,6 +5,7 @@
 //! whether its answer counts: the token does.
 
 use super::checkpointer::Checkpointer;
+use super::delivery::PoolDelivery;
 use super::health::{Health, Stopwatch};
 use super::meter::{self, Meter};
 use super::overlap::{ADVANCE_WAIT_MAX, Forecast, Turn};
@@ -133,6 +134,12 @@ enum Ended {
     Stopped,
 }
 
+/// Where an engine's checkpoints go, and the early outputs of a pool's job.
+struct Sinks {
+    teller: watch::Sender<Option<EngineCheckpoint>>,
+    delivery: Option<Arc<PoolDelivery>>,
+}
+
 pub(super) fn is_of_pool(job: &Assignment) -> bool {
     Protocol::of_kind(&job.kind).is_some()
 }
@@ -144,17 +151,23 @@ async fn work(
     trace: &mut Option<Attempt>,
 ) -> Ended {
     let (mut checkpointer, teller) = Checkpointer::new(parts, assignment);
+    let (committed, is_committed) = watch::channel(false);
+    let lease = (assignment.job, assignment.token);
+    let delivery = is_of_pool(assignment)
+        .then(|| PoolDelivery::new(parts.link.clone(), parts.uploads.clone(), lease, is_committed));
+
     // Set once the engine has run.
     let mut consumed = None;
+    let sinks = Sinks { teller, delivery: delivery.clone() };
     let drawn =
-        draw(parts, assignment, orders, &mut checkpointer, teller, trace, &mut consumed).await;
+        draw(parts, assignment, orders, &mut checkpointer, sinks, trace, &mut consumed).await;
     let drawn = check_model(parts).map_err(WorkError::from).and(drawn);
     parts.clock.settled().await;
     let has_result = drawn.is_ok();
     if has_result {
         await_defaults(parts, assignment).await;
     }
-    let answer = answer_to(parts, assignment, drawn, orders, &mut checkpointer).await;
+    let answer = answer_to(parts, assignment, drawn, orders, &mut checkpointer, delivery).await;
     let mut answer = match answer {
         Some(complete @ Command::Complete(_))
             if parts.link.part(&[]).features >= features::FLEET =>
@@ -179,6 +192,7 @@ async fn work(
             Ended::Sick(fail.error)
         }
         (Some(_), answer) => {
+            committed.send_replace(answer.failure().is_none());
             answer.failure().map_or(Ended::Answered, |(fail, _)| Ended::Failed(fail.error.clone()))
         }
     }
@@ -189,7 +203,7 @@ async fn draw(
     assignment: &Assignment,
     orders: &Orders,
     checkpointer: &mut Checkpointer<'_>,
-    teller: watch::Sender<Option<EngineCheckpoint>>,
+    Sinks { teller, delivery }: Sinks,
     trace: &mut Option<Attempt>,
     consumed: &mut Option<Consumption>,
 ) -> Result<Vec<Output>, WorkError> {
@@ -218,7 +232,10 @@ async fn draw(
         take(event, &progress, &teller, trace);
     };
     let halt = orders.stop.child_token();
-    let mut drawn = parts.engine.attempt(request, events, halt.clone());
+    let mut drawn = match delivery {
+        Some(delivery) => parts.engine.deliver(request, events, halt.clone(), delivery),
+        None => parts.engine.attempt(request, events, halt.clone()),
+    };
     let mut carrying = pin!(checkpointer.carry());
     let mut boundary_missed = pin!(async {
         orders.hand_over.cancelled().await;
@@ -412,6 +429,7 @@ async fn answer_to(
     drawn: Result<Vec<Output>, WorkError>,
     orders: &Orders,
     checkpointer: &mut Checkpointer<'_>,
+    delivery: Option<Arc<PoolDelivery>>,
 ) -> Option<Command> {
     let error = match drawn {
         Ok(mut pictures) => {
@@ -422,11 +440,10 @@ async fn answer_to(
                 }
             }
             let warnings = engine_warnings(parts, &pictures);
-            let lease = (assignment.job, assignment.token);
             let stored = async {
-                match is_of_pool(assignment) {
-                    true => parts.uploads.store_result(lease, pictures).await,
-                    false => checkpointer.finish(pictures).await,
+                match delivery {
+                    Some(delivery) => delivery.finish(pictures).await,
+                    None => checkpointer.finish(pictures).await,
                 }
             };
             let kept = tokio::select! {

@@ -24,6 +24,9 @@ const AGE_MAX: Duration = Duration::from_secs(480);
 /// How often a result is stored before its link counts as too slow. One outage needs a second pass.
 const PASSES_MAX: usize = 2;
 
+/// A file, and when it was stored.
+pub(super) type Stored = (ArtifactRef, Duration);
+
 /// The uploads of one worker.
 pub(super) struct Uploads {
     link: Arc<dyn Link>,
@@ -36,19 +39,17 @@ impl Uploads {
         Arc::new(Uploads { link, clock, turns: Semaphore::new(FILES_AT_ONCE) })
     }
 
-    /// Stores a result, and returns its artifacts in their order.
+    /// Stores the files that follow the `early` ones of a result, and returns all its artifacts.
     pub(super) async fn store_result(
         &self,
         lease: LeaseKey,
+        early: Vec<Stored>,
         mut files: Vec<Output>,
     ) -> Result<Vec<ArtifactRef>, KeepError> {
         if FeatureBug::WorkflowFilesReordered.is_on() && files.len() > 2 {
             files.swap(0, 1);
         }
-        let store = |file: Output| async move {
-            let artifact = self.store(Some(lease), file.media_type, file.data).await?;
-            Ok::<_, KeepError>((artifact, self.clock.now()))
-        };
+        let store = |file| self.store_output(lease, file);
         let age_max = match self.link.part(&[]).features >= features::RESILIENCE {
             true => AGE_MAX + RUNNING_JOB_GRACE,
             false => AGE_MAX,
@@ -56,7 +57,7 @@ impl Uploads {
 
         for _ in 0..PASSES_MAX {
             let stored = stream::iter(files.clone()).map(store).buffered(FILES_AT_ONCE);
-            let stored: Vec<(ArtifactRef, Duration)> = stored.try_collect().await?;
+            let stored = [early.clone(), stored.try_collect().await?].concat();
             if stored.iter().all(|(_, at)| self.clock.now().saturating_sub(*at) < age_max) {
                 return Ok(stored.into_iter().map(|(artifact, _)| artifact).collect());
             }
@@ -65,6 +66,15 @@ impl Uploads {
         let error =
             format!("it takes more than {seconds} s; save less, or give the worker a faster link");
         Err(ShelfError::Medium { what, error }.into())
+    }
+
+    pub(super) async fn store_output(
+        &self,
+        lease: LeaseKey,
+        file: Output,
+    ) -> Result<Stored, KeepError> {
+        let artifact = self.store(Some(lease), file.media_type, file.data).await?;
+        Ok((artifact, self.clock.now()))
     }
 
     /// Stores one file. Only a catalog has no lease.
@@ -139,7 +149,7 @@ mod tests {
         let (media_type, data) = (String::new(), Bytes::from(vec![0; bytes]));
         let files = vec![Output { image: 0, media_type, data, warnings: Vec::new() }; files];
         let uploads = Uploads::new(link, Arc::new(TokioClock(begun)));
-        uploads.store_result((JobId(1), FencingToken(1)), files).await.ok()?;
+        uploads.store_result((JobId(1), FencingToken(1)), Vec::new(), files).await.ok()?;
         Some(begun.elapsed().as_secs())
     }
 

@@ -1,18 +1,19 @@
-//! `/object_info`, `/models` and `/system_stats`, from the catalogs of a pool's workers.
+//! The routes that describe a server, from the catalogs of a pool's workers.
 
-use super::{Answer, Place, Refusal, any_object};
+use super::{Answer, Place, Refusal, any_object, render};
 use crate::error::Problem;
 use crate::request::HttpRequest;
 use crate::routes::{JSON, Route, get};
 use crate::schema::{array, string};
 use crate::{HttpState, messages, ok};
+use atelier_api::beside;
 use atelier_api::comfy::Catalog;
 use atelier_workflow::json::raw;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
 use bytes::Bytes;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::sync::Arc;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -31,6 +32,15 @@ pub(super) fn routes() -> Vec<Route> {
             .returns(|| array(string())),
         get("/system_stats", system_stats)
             .named("comfySystemStats", "Describes the commonest kind of server in the pool")
+            .returns(any_object),
+        get("/embeddings", embeddings)
+            .named("comfyEmbeddings", "Lists the embeddings, without their extensions")
+            .returns(|| array(string())),
+        get("/extensions", || async { ok(&json!([])) })
+            .named("comfyExtensions", "Lists the editor's extensions, of which Atelier has none")
+            .returns(|| array(string())),
+        get("/features", || async { ok(&render::features()) })
+            .named("comfyFeatures", "Describes the optional parts of the protocol")
             .returns(any_object),
     ]
 }
@@ -53,7 +63,30 @@ async fn classes(State(http): State<HttpState>, place: Place, call: HttpRequest)
             Bytes::from([format!("{{{}:", raw(&name)).as_bytes(), &class[..], &b"}"[..]].concat())
         }
     };
+    let uploads = http.gateway.comfy.uploaded_names(&call.context());
+    let json = if uploads.is_empty() {
+        json
+    } else {
+        beside(move || with_uploads(&json, &uploads)).await?
+    };
     Ok(([(header::CONTENT_TYPE, JSON), (header::CACHE_CONTROL, "no-store")], json).into_response())
+}
+
+/// Offers uploads in the inputs for images, whose choices a worker has emptied. The editor marks any
+/// other file as missing.
+fn with_uploads(classes: &[u8], names: &[String]) -> Bytes {
+    const MARK: &str = r#",{"image_upload":true"#;
+    let filled = format!("{}{MARK}", raw(names));
+    String::from_utf8_lossy(classes).replacen(&format!("[]{MARK}"), &filled, 16).into()
+}
+
+async fn embeddings(State(http): State<HttpState>, place: Place, call: HttpRequest) -> Answer {
+    let catalog = catalog(&http, &call, &place.pool).await?;
+    let files = catalog.models("embeddings").and_then(|it| serde_json::from_str(it.get()).ok());
+    let files: Vec<String> = files.unwrap_or_default();
+    Ok(ok(&Vec::from_iter(
+        files.iter().map(|it| it.rsplit_once('.').map_or(&**it, |(name, _)| name)),
+    )))
 }
 
 async fn models(State(http): State<HttpState>, place: Place, call: HttpRequest) -> Answer {
@@ -66,8 +99,21 @@ async fn models(State(http): State<HttpState>, place: Place, call: HttpRequest) 
 /// Clients use it as a probe, so it succeeds for a pool that has yet to get a worker.
 async fn system_stats(State(http): State<HttpState>, place: Place, call: HttpRequest) -> Answer {
     let catalog = catalog(&http, &call, &place.pool).await?;
-    Ok(match catalog.system_stats() {
-        Some(stats) => ok(&stats),
-        None => ok(&json!({ "system": {}, "devices": [] })),
-    })
+    let stats = catalog.system_stats().and_then(|it| serde_json::from_str(it.get()).ok());
+    let mut stats: Value = stats.unwrap_or_else(|| json!({ "system": {}, "devices": [] }));
+
+    // Clients read these fields, which a catalog lacks because they change. All memory shows as free.
+    if let Some(system) = stats.get_mut("system").and_then(Value::as_object_mut)
+        && let Some(total) = system.get("ram_total").cloned()
+    {
+        system.extend([("ram_free".to_owned(), total), ("argv".to_owned(), json!([]))]);
+    }
+    let devices = stats.get_mut("devices").and_then(Value::as_array_mut);
+    for device in devices.into_iter().flatten().filter_map(Value::as_object_mut) {
+        let total = device.get("vram_total").cloned().unwrap_or_default();
+        for field in ["vram_free", "torch_vram_total", "torch_vram_free"] {
+            device.insert(field.to_owned(), total.clone());
+        }
+    }
+    Ok(ok(&stats))
 }

@@ -1,64 +1,140 @@
-//! `/view` and `/upload/image`.
+//! `/view`, `/upload/image` and `/upload/mask`.
 
-use super::{Answer, Place, invalid};
+use super::{Answer, Place, Refusal, invalid};
 use crate::multipart::Parts;
 use crate::query::Query;
 use crate::request::HttpRequest;
 use crate::routes::{BYTES, Route, get, post};
 use crate::schema::{binary, choice, object, record, string};
 use crate::{HttpState, ok};
+use atelier_api::comfy::{Channel, FilePath};
 use atelier_http_core::Open;
 use atelier_http_core::artifact::{self, Entity};
 use atelier_workflow::media::media_type;
 use axum::Extension;
 use axum::extract::{Request, State};
-use serde_json::json;
+use axum::http::{HeaderValue, header};
+use bytes::Bytes;
+use serde_json::{Value, json};
 
 pub(super) fn routes() -> Vec<Route> {
     let uploaded = || {
         record([("name", string()), ("subfolder", string()), ("type", string())])
             .named("ComfyUpload")
     };
+    let form = || {
+        object([
+            ("image", binary().required()),
+            ("subfolder", string()),
+            ("type", choice(&["input", "output", "temp"])),
+            ("overwrite", string().about("Unless it is true, a name that is taken gets a number")),
+            ("original_ref", string().about("For a mask: the JSON {filename, subfolder, type}")),
+        ])
+    };
     vec![
         get("/view", view)
-            .named("comfyView", "Downloads an output or an upload unchanged; supports Range")
+            .named("comfyView", "Downloads an output or an upload; supports Range")
             .query("filename", string().required().about("From /history or /upload/image"))
-            .query("channel", choice(&["rgba"]).about("Single channels are not supported"))
+            .query("subfolder", string())
+            .query("type", string().about("input, temp, or by default output"))
+            .query("channel", choice(&["rgba", "rgb", "a"]).about("A part of an image, as a PNG"))
             .returns_as(BYTES, binary)
             .response("304", "The client has the file that If-None-Match names", None),
-        post("/upload/image", upload)
-            .named("comfyUpload", "Stores an input file, which a graph names as the reply does")
-            .body_as("multipart/form-data", || object([("image", binary().required())]))
+        post("/upload/image", upload_image)
+            .named("comfyUpload", "Stores an input file under its name")
+            .body_as("multipart/form-data", form)
+            .returns(uploaded),
+        post("/upload/mask", upload_mask)
+            .named("comfyUploadMask", "Stores a file's image with the transparency of this one")
+            .body_as("multipart/form-data", form)
             .returns(uploaded),
     ]
 }
 
-/// The name alone identifies a file, whatever `type` and `subfolder` say.
 async fn view(
     State(http): State<HttpState>,
     Extension(open): Extension<Open>,
     query: Query,
     call: HttpRequest,
 ) -> Answer {
-    let missing = || invalid("filename", "a name from /history or /upload/image");
-    let (name, context) = (query.get("filename").ok_or_else(missing)?, call.context());
-    // `Query` has refused any other value.
-    debug_assert!(query.get("channel").is_none_or(|channel| channel == "rgba"));
-    let file = http.gateway.comfy.find_named_file(&context, name).await?;
-    http.take_room(&open, file.bytes).await?;
-    let bytes = http.gateway.comfy.read_named_file(&context, &file).await?;
+    let (comfy, context) = (&http.gateway.comfy, call.context());
+    let file = comfy.find_file(&context, &stored_path(|name| query.get(name))?).await?;
+    let channel = match query.get("channel") {
+        Some("rgb") => Some(Channel::Rgb),
+        Some("a") => Some(Channel::Alpha),
+        _ => None,
+    };
+    if let Some(result) = file.as_result().filter(|_| channel.is_none())
+        && let Some(media_type) = result.packed_type()
+    {
+        return Ok(http.serve_packed(&open, &call, result, media_type).await?);
+    }
+
+    http.take_room(&open, file.as_result().map_or(file.bytes, |it| it.memory_bytes())).await?;
+    let (mut bytes, mut tag) =
+        (comfy.read_named_file(&context, &file).await?, file.digest.to_string());
+    if let Some(channel) = channel {
+        bytes = comfy.image_channel(bytes, channel).await?;
+        tag = format!("{tag}-{channel:?}");
+    }
+
     // From the bytes and never from the name: no type of that function is one that a browser runs.
-    let (media_type, tag) = (media_type(&bytes).to_owned(), file.digest.to_string());
-    Ok(artifact::serve(Entity { bytes, media_type, tag }, &call.headers))
+    let media_type = media_type(&bytes).to_owned();
+    let mut response = artifact::serve(Entity { bytes, media_type, tag }, &call.headers);
+    if file.as_result().is_none() {
+        let revalidate = HeaderValue::from_static("private, no-cache");
+        response.headers_mut().insert(header::CACHE_CONTROL, revalidate);
+    }
+    Ok(response)
 }
 
-/// A name follows from the content, so `overwrite` and `subfolder` have no effect.
-async fn upload(State(http): State<HttpState>, place: Place, request: Request) -> Answer {
-    let (call, mut parts) = Parts::read(&http, request).await?;
-    let context = call.context();
-    http.gateway.pools.comfy_pool(&context, &place.pool).await?;
+/// Reads `filename`, `subfolder` and `type`. A result is found whatever the last two say.
+fn stored_path<'a>(field: impl Fn(&str) -> Option<&'a str>) -> Result<FilePath, Refusal> {
+    let (name, subfolder) =
+        (field("filename").unwrap_or_default(), field("subfolder").unwrap_or_default());
+    let path = FilePath::parse(&format!("{subfolder}/{name}"), field("type").unwrap_or("output"));
+    let path = path.or_else(|| FilePath::parse(name, "output")).filter(|_| !name.is_empty());
+    Ok(path.ok_or_else(|| invalid("filename", "a name from /history or /upload/image"))?)
+}
+
+async fn upload_image(State(http): State<HttpState>, place: Place, request: Request) -> Answer {
+    let (call, parts, image) = read_upload(&http, &place, request).await?;
+    store(&http, &call, parts, image).await
+}
+
+async fn upload_mask(State(http): State<HttpState>, place: Place, request: Request) -> Answer {
+    let (call, mut parts, mask) = read_upload(&http, &place, request).await?;
+    let (comfy, context) = (&http.gateway.comfy, call.context());
+    let original = parts.fields.text("original_ref").and_then(|it| serde_json::from_str(&it).ok());
+    let original: Value =
+        original.ok_or_else(|| invalid("original_ref", "JSON with a filename"))?;
+
+    let original = comfy.find_file(&context, &stored_path(|name| original[name].as_str())?).await?;
+    let masked =
+        comfy.masked_image(comfy.read_named_file(&context, &original).await?, mask).await?;
+    store(&http, &call, parts, masked).await
+}
+
+async fn read_upload(
+    http: &HttpState,
+    place: &Place,
+    request: Request,
+) -> Result<(HttpRequest, Parts, Bytes), Refusal> {
+    let (call, mut parts) = Parts::read(http, request).await?;
+    http.gateway.pools.comfy_pool(&call.context(), &place.pool).await?;
     let content = parts.picture("image")?.ok_or_else(|| invalid("image", "a file"))?;
-    let input =
-        http.gateway.comfy.put_prompt_input(&context, &parts.image_file_name, content).await?;
-    Ok(ok(&json!({ "name": input.name, "subfolder": "", "type": "input" })))
+    Ok((call, parts, content))
+}
+
+async fn store(http: &HttpState, call: &HttpRequest, mut parts: Parts, content: Bytes) -> Answer {
+    let mut field = |name| parts.fields.text(name).filter(|it| !it.is_empty());
+    let (subfolder, kind) = (field("subfolder").unwrap_or_default(), field("type"));
+    let overwrite = field("overwrite").is_some_and(|it| it == "true" || it == "1");
+
+    let name = Some(&*parts.image_file_name).filter(|it| !it.is_empty()).unwrap_or("upload");
+    let path = FilePath::parse(&format!("{subfolder}/{name}"), kind.as_deref().unwrap_or("input"));
+    let expected = "a file name and a subfolder of under 500 bytes without .., and the type input, output or temp";
+    let path = path.ok_or_else(|| invalid("image", expected))?;
+    let path = http.gateway.comfy.upload_file(&call.context(), path, overwrite, content).await?;
+    Ok(ok(&json!({ "name": path.name, "subfolder": path.subfolder, "type": path.kind })))
 }

@@ -15,7 +15,9 @@ use atelier_api::beside;
 use atelier_api::comfy::{Chosen, HistoryPage};
 use atelier_http_core::csrf;
 use atelier_workflow::REQUEST_BYTES_MAX;
+use atelier_workflow::validation::Verdict;
 use axum::extract::{Request, State};
+use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Value, json};
 
@@ -39,7 +41,7 @@ pub(super) fn routes() -> Vec<Route> {
         get("/history", history)
             .named("comfyHistory", "Lists the tenant's newest finished prompts")
             .query("max_items", at_least(0).about("64 by default; at most 1,024 are returned"))
-            .query("offset", at_least(0).about("Counts from the oldest prompt"))
+            .query("offset", string().about("Counts from the oldest prompt; -1 is the default"))
             .query("prompt_id", string().about("Returns only this prompt"))
             .returns(any_object),
         get("/history/{prompt_id}", history)
@@ -49,8 +51,10 @@ pub(super) fn routes() -> Vec<Route> {
             .named("comfyDeleteHistory", "Deletes finished prompts of the client, with their files")
             .body(chosen_schema),
         done(post("/interrupt", interrupt))
-            .named("comfyInterrupt", "Cancels a prompt of the client, or those that run")
+            .named("comfyInterrupt", "Cancels a prompt of the client, or its oldest that runs")
             .body(|| object([("prompt_id", string())])),
+        done(post("/free", free))
+            .named("comfyFree", "Does nothing, because the servers are shared"),
     ]
 }
 
@@ -68,10 +72,18 @@ async fn submit(State(http): State<HttpState>, place: Place, request: Request) -
     let (call, body) = HttpRequest::read_without_images(&http, request, REQUEST_BYTES_MAX).await?;
     let (context, key) = (call.context(), call.key(&body)?.unwrap_or_default());
     let request = http.gateway.pools.read_workflow(&context, body).await?;
+    let Verdict { error, node_errors, .. } =
+        http.gateway.comfy.validate_prompt(&context, &place.pool, &key, &request).await?;
+    if let Some(error) = error {
+        let mut response = ok(&json!({ "error": error, "node_errors": node_errors }));
+        *response.status_mut() = StatusCode::BAD_REQUEST;
+        return Ok(response);
+    }
+
     let (reply, prompt) =
         http.gateway.comfy.submit_prompt(&context, &place.pool, key, request).await?;
     let mut response =
-        ok(&json!({ "prompt_id": prompt.id, "number": prompt.number, "node_errors": {} }));
+        ok(&json!({ "prompt_id": prompt.id, "number": prompt.number, "node_errors": node_errors }));
     put(response.headers_mut(), "x-job-id", &reply.job_id);
     tell_replayed(&reply, response.headers_mut());
     Ok(response)
@@ -98,6 +110,9 @@ async fn history(
     page.prompt_id = place.item.or(query.get("prompt_id").map(str::to_owned));
     page.max_items = query.number("max_items");
     page.offset = query.number("offset");
+    if page.offset.is_none() && query.get("offset").is_some_and(|offset| offset != "-1") {
+        return Err(invalid("offset", "an integer of at least -1").into());
+    }
     let history =
         http.gateway.comfy.read_prompt_history(&call.context(), &place.pool, page).await?;
     Ok(beside(move || ok(&render::history(&history))).await?)
@@ -126,8 +141,16 @@ async fn interrupt(State(http): State<HttpState>, place: Place, request: Request
     Ok(Response::default())
 }
 
+async fn free(State(http): State<HttpState>, request: Request) -> Answer {
+    read_object(&http, request).await?;
+    Ok(Response::default())
+}
+
 /// Reads a JSON object. An empty body counts as one.
-async fn read_object(http: &HttpState, request: Request) -> Result<(HttpRequest, Fields), Problem> {
+pub(super) async fn read_object(
+    http: &HttpState,
+    request: Request,
+) -> Result<(HttpRequest, Fields), Problem> {
     let (call, body) = HttpRequest::read_without_images(http, request, BODY_BYTES_MAX).await?;
     Ok((call, Fields::read(&body)?))
 }

@@ -33,7 +33,7 @@ fn item(prompt: &Prompt, outputs: &[&str]) -> Json {
     raw(&(prompt.number, &prompt.id, submitted.graph(), extra_data, outputs))
 }
 
-fn entry(ended: &Ended) -> Object {
+pub(super) fn entry(ended: &Ended) -> Object {
     let none = Object::default();
     let (outputs, has_succeeded) = match &ended.outcome {
         Outcome::Succeeded(outputs) => (&**outputs, true),
@@ -93,11 +93,25 @@ pub(super) fn executed(id: &str, node: &str, output: &RawValue) -> Json {
     raw(&data)
 }
 
+/// Returns the data of `progress_state`, from which the editor shows the running node.
+pub(super) fn progress_state(id: &str, node: &str, value: u32, max: u32) -> Value {
+    let state = json!({
+        "value": value, "max": max, "state": "running", "node_id": node, "prompt_id": id,
+        "display_node_id": node, "parent_node_id": null, "real_node_id": node,
+    });
+    json!({ "prompt_id": id, "nodes": { node: state } })
+}
+
+/// Returns `/features`.
+pub(super) fn features() -> Value {
+    json!({ "supports_preview_metadata": true, "max_upload_size": crate::request::PICTURE_BODY_BYTES_MAX })
+}
+
 /// Returns a socket's text message.
 pub(super) fn event(kind: &str, data: &RawValue) -> String {
     format!("{{\"type\":\"{kind}\",\"data\":{}}}", data.get())
 }
 
-fn object<T, const N: usize>(fields: [(&str, T); N]) -> Object<T> {
+pub(super) fn object<T, const N: usize>(fields: [(&str, T); N]) -> Object<T> {
     fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }

@@ -32,10 +32,10 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 const SEND_MAX: Duration = Duration::from_secs(60);
 /// For the closing handshake.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
-/// Bytes of a client's message, which is ignored. A longer one closes the socket.
+/// Bytes of a client's message. A longer one closes the socket.
 const INCOMING_BYTES_MAX: usize = 64 * 1024;
-/// Bytes that wait to be written: the largest output of a node, and replies to pings.
-const OUTGOING_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Bytes that wait to be written: the largest file that a node sends, and replies to pings.
+const OUTGOING_BYTES_MAX: usize = 65 * 1024 * 1024;
 /// Ends that wait for an acknowledgement; further ones are not noted.
 const UNACKNOWLEDGED_MAX: usize = 1_024;
 /// Bytes of the reason in a close frame. Source: RFC 6455, section 5.5.
@@ -83,7 +83,14 @@ async fn open(
     let closes = connection.clone().drop_guard();
     Ok(upgrade.on_upgrade(move |socket| async move {
         let _held = (open, closes);
-        let session = Session { http, socket, sid: Some(client_id), unacknowledged: Vec::new() };
+        let session = Session {
+            http,
+            socket,
+            sid: Some(client_id),
+            unacknowledged: Vec::new(),
+            running: Value::Null,
+            names_previews: false,
+        };
         connection.run_until_cancelled(session.run(events)).await;
     }))
 }
@@ -94,6 +101,10 @@ struct Session {
     /// The client's id, until the first `status` has named it.
     sid: Option<String>,
     unacknowledged: Vec<JobId>,
+    /// The data of the last `executing`.
+    running: Value,
+    /// Whether the client has asked for previews that name their node.
+    names_previews: bool,
 }
 
 impl Session {
@@ -108,17 +119,26 @@ impl Session {
                     Err(status) => return self.close(&status).await,
                 },
                 // After a close frame, the next read sends the reply and ends the stream.
-                message = self.socket.recv() => {
-                    if let Message::Pong(_) | Message::Close(_) = message?.ok()? {
-                        self.http.gateway.comfy.note_ends_delivered(self.unacknowledged.drain(..));
-                    }
-                }
+                message = self.socket.recv() => self.receive(message?.ok()?).await?,
                 () = &mut ping => {
                     ping = clock.sleep(PING_INTERVAL);
                     self.send(Message::Ping(Bytes::new())).await?;
                 }
             }
         }
+    }
+
+    async fn receive(&mut self, message: Message) -> Option<()> {
+        if let Message::Pong(_) | Message::Close(_) = message {
+            self.http.gateway.comfy.note_ends_delivered(self.unacknowledged.drain(..));
+        }
+        let Message::Text(text) = message else { return Some(()) };
+        let message: Value = serde_json::from_str(&text).unwrap_or_default();
+        if message["type"] != "feature_flags" {
+            return Some(());
+        }
+        self.names_previews = message["data"]["supports_preview_metadata"] == true;
+        self.send_json(("feature_flags", render::features())).await
     }
 
     async fn send_event(&mut self, event: PromptEvent) -> Option<()> {
@@ -135,21 +155,58 @@ impl Session {
                 self.send_json(start).await?;
                 self.send_json(cached).await
             }
-            PromptEvent::Node(id, node) => {
-                let data = json!({ "node": node, "display_node": node, "prompt_id": id });
-                self.send_json(("executing", data)).await
-            }
+            PromptEvent::Node(id, node) => self.send_node(&id, &node).await,
             PromptEvent::Progress(id, node, value, max) => {
+                self.send_json(("progress_state", render::progress_state(&id, &node, value, max)))
+                    .await?;
                 let data = json!({ "value": value, "max": max, "prompt_id": id, "node": node });
                 self.send_json(("progress", data)).await
             }
-            PromptEvent::Preview(image) => match preview(&image) {
+            PromptEvent::Preview(image) => match self.preview(&image) {
                 Some(message) => self.send(message).await,
                 None => Some(()),
             },
+            PromptEvent::Sent(id, node, frame, content) => {
+                self.send_node(&id, &node).await?;
+                if let Some(marker) = frame.marker {
+                    self.send_json(("progress", json!({ "value": marker, "max": marker }))).await?;
+                }
+                self.send(Message::binary([&frame.header[..], &content].concat())).await
+            }
             PromptEvent::Ended(ended) => self.send_end(&ended).await,
             _ => Some(()),
         }
+    }
+
+    /// Says that a node runs, unless that was the last one.
+    async fn send_node(&mut self, id: &str, node: &str) -> Option<()> {
+        let data = json!({ "node": node, "display_node": node, "prompt_id": id });
+        if self.running == data {
+            return Some(());
+        }
+        self.running = data.clone();
+        self.send_json(("progress_state", render::progress_state(id, node, 0, 1))).await?;
+        self.send_json(("executing", data)).await
+    }
+
+    /// Returns ComfyUI's binary message: the type 1 and the format, or the type 4 and JSON with its
+    /// length, and then the image.
+    fn preview(&self, image: &[u8]) -> Option<Message> {
+        let image_type = media_type(image);
+        let format =
+            ["image/jpeg", "image/png"].iter().position(|it| *it == image_type)? as u32 + 1;
+        if !self.names_previews {
+            return Some(Message::binary([&[0, 0, 0, 1], &format.to_be_bytes(), image].concat()));
+        }
+
+        let (node, id) = (&self.running["node"], &self.running["prompt_id"]);
+        let about = json!({
+            "node_id": node, "display_node_id": node, "real_node_id": node, "parent_node_id": null,
+            "prompt_id": id, "image_type": image_type,
+        });
+        let about = about.to_string();
+        let length = (about.len() as u32).to_be_bytes();
+        Some(Message::binary([&[0, 0, 0, 4], &length, about.as_bytes(), image].concat()))
     }
 
     async fn send_end(&mut self, ended: &Ended) -> Option<()> {
@@ -194,14 +251,4 @@ impl Session {
         };
         self.http.gateway.clock().timeout(CLOSE_MAX, handshake).await?
     }
-}
-
-/// Returns ComfyUI's binary message: the type 1, the format and the image.
-fn preview(image: &[u8]) -> Option<Message> {
-    let format: u32 = match media_type(image) {
-        "image/jpeg" => 1,
-        "image/png" => 2,
-        _ => return None,
-    };
-    Some(Message::binary([&1_u32.to_be_bytes()[..], &format.to_be_bytes()[..], image].concat()))
 }

@@ -1,4 +1,4 @@
-//! Submits workflows, uploads their inputs, and serves their requests and manifests.
+//! Submits workflows, uploads their inputs, and serves their requests, manifests and files.
 
 use super::images::job_with_files;
 use super::responses::jobs::{Input, Job};
@@ -12,7 +12,9 @@ use crate::request::{HttpRequest, PICTURE_BODY_BYTES_MAX, SMALL_BYTES};
 use crate::routes::{BYTES, Route, get, post};
 use crate::schema::{Schema, any, binary, boolean, string};
 use crate::{HttpState, Open, csrf, reply};
-use atelier_api::messages::{workflow_not_found, workflow_without_outputs};
+use atelier_api::messages::{
+    workflow_file_not_found, workflow_not_found, workflow_without_outputs,
+};
 use atelier_http_core::body::Body;
 use atelier_http_core::job_fields::Priority;
 use atelier_http_core::request_bodies;
@@ -76,6 +78,11 @@ pub(super) fn routes() -> Vec<Route> {
             .named("getWorkflow", "A workflow's request, as the body of POST /prompt"),
         stored(get("/api/v1/jobs/{id}/outputs", outputs))
             .named("getOutputs", "A workflow's outputs by node, and the names of its files"),
+        get("/api/v1/jobs/{id}/outputs/{index}", output_file)
+            .named("getOutputFile", "Downloads a file of a workflow, packed or not; supports Range")
+            .allows_stale()
+            .returns_as(BYTES, binary)
+            .response("304", "The client has the file that If-None-Match names", None),
     ]
 }
 
@@ -166,6 +173,27 @@ async fn outputs(
     http.take_room(&open, length.min(MANIFEST_BYTES_MAX as u64)).await?;
     let json = http.picture(&call, &digest).await?;
     Ok(serve_json(&call, json, digest))
+}
+
+async fn output_file(
+    State(http): State<HttpState>,
+    Extension(open): Extension<Open>,
+    Path((job_id, index)): Path<(String, String)>,
+    query: Query,
+    call: HttpRequest,
+) -> Answer {
+    let job = job_with_files(&http, &call, &query, &job_id).await?;
+    let at = index.parse().unwrap_or(usize::MAX);
+    let file = http.gateway.results.result_file(&call.context(), &job, at).await?;
+    let file = file.ok_or_else(|| Problem::not_found(workflow_file_not_found(&job_id, &index)))?;
+    if let Some(media_type) = file.packed_type() {
+        return http.serve_packed(&open, &call, &file, media_type).await;
+    }
+
+    http.take_room(&open, file.bytes).await?;
+    let bytes = http.picture(&call, &file.digest).await?;
+    let media_type = media::media_type(&bytes).to_owned();
+    Ok(artifact::serve(Entity { bytes, media_type, tag: file.digest }, &call.headers))
 }
 
 fn serve_json(call: &HttpRequest, bytes: Bytes, digest: String) -> Response {

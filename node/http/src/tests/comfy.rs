@@ -48,8 +48,10 @@ fn get(path: &str) -> HttpRequest<Body> {
 }
 
 /// A request of another caller in the same tenant.
-fn by_other(request: HttpRequest<Body>) -> HttpRequest<Body> {
-    with(request, "authorization", "Bearer other")
+fn by_other(mut request: HttpRequest<Body>) -> HttpRequest<Body> {
+    let address = std::net::SocketAddr::from(([10, 0, 0, 7], 1));
+    request.extensions_mut().insert(axum::extract::ConnectInfo(address));
+    request
 }
 
 fn upload(path: &str, name: &str, content: &[u8]) -> HttpRequest<Body> {
@@ -210,17 +212,23 @@ async fn a_prompt_passes_through_the_queue_to_the_history_under_every_prefix() {
         door.succeed(lease).await;
 
         let entry = &door.get(&at(&format!("/history/{id}"))).await.json()[&id];
-        let file = |name| json!({ "filename": name, "subfolder": "", "type": "output" });
-        let files = [format!("{job}-0.png"), format!("{job}-1.svg")].map(file);
+        let (number, check) = (&entry["prompt"][0], job.0 % 10_000);
+        let files = json!([
+            { "filename": format!("a_{number}0000{check:04}_.png"), "subfolder": "x", "type": "output" },
+            { "filename": format!("b_{number}0001{check:04}_.svg"), "subfolder": "", "type": "output" },
+        ]);
         assert_eq!(entry["outputs"], json!({ "9": { "images": files, "text": ["done"] } }));
         assert_eq!((&entry["prompt"][2], &entry["status"]["completed"]), (&graph(1), &json!(true)));
         for path in ["/history".to_owned(), format!("/history?prompt_id={id}")] {
             assert_eq!(&door.get(&at(&path)).await.json()[&id], entry);
         }
-        let image =
-            door.get(&at(&format!("/view?filename={job}-0.png&subfolder=&type=output"))).await;
-        assert_eq!(image.header("content-type"), "image/png");
-        assert_eq!(image.body, crate::png_of_tests(8, 8));
+        // The second name is that of release 0.3.
+        for name in [text(&files[0]["filename"]), format!("{job}-0.png")] {
+            let image =
+                door.get(&at(&format!("/view?filename={name}&subfolder=&type=output"))).await;
+            assert_eq!(image.header("content-type"), "image/png");
+            assert_eq!(image.body, crate::png_of_tests(8, 8));
+        }
     }
     let metrics = String::from_utf8(door.get("/metrics").await.body.into()).expect("text");
     assert!(metrics.contains("api=\"/pools/{pool}/api/history/{prompt_id}\""), "{metrics}");
@@ -352,6 +360,19 @@ async fn a_request_that_a_proxy_resends_is_one_prompt() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_header_that_is_no_api_key_does_not_change_the_owner() {
+    let door = studio();
+    for placeholder in ["Basic dW5kZWZpbmVk", "Bearer none"] {
+        let (_, job) = door.prompted(0).await;
+        door.start(job);
+
+        door.send(with(post("/interrupt", &json!({})), "authorization", placeholder)).await;
+
+        assert_eq!(door.phase_of(job), Some(Phase::Cancelled), "{placeholder}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn cancelling_and_deleting_touch_only_the_callers_prompts() {
     let door = studio();
     let (mut own, mut others) = (Vec::new(), Vec::new());
@@ -396,13 +417,15 @@ async fn files_are_for_their_tenant_and_never_active_content() {
     let door = shared_studio();
     let uploaded = door.send(by(ADA, upload("/api/upload/image", "Logo.SVG", SVG))).await.json();
     let name = text(&uploaded["name"]);
-    assert!(name.ends_with(".svg") && uploaded["type"] == "input" && uploaded["subfolder"] == "");
+    assert_eq!(uploaded, json!({ "name": "Logo.SVG", "subfolder": "", "type": "input" }));
     let mut body = prompt(1);
     body["prompt"]["1"]["inputs"]["image"] = json!(name);
     let (_, job) = door.accepted(by(ADA, post("/prompt", &body))).await;
     door.succeed(door.start(job)).await;
 
-    for query in [format!("{name}&type=input"), format!("{job}-1.svg"), format!("{job}-1.html")] {
+    let result = format!("b_10001{:04}_.svg", job.0 % 10_000);
+    let released = [format!("{job}-1.svg"), format!("{job}-1.html")];
+    for query in [format!("{name}&type=input"), name, result].into_iter().chain(released) {
         let path = format!("/view?filename={query}");
         let own = door.send(by(ADA, get(&path))).await;
         let names = ["content-type", "content-disposition", "x-content-type-options"];
@@ -414,8 +437,8 @@ async fn files_are_for_their_tenant_and_never_active_content() {
     assert_eq!(door.send(by(ADA, part)).await.body, "svg");
     let refused = [
         (format!("filename={job}-2.json"), 404),
-        ("filename=../a.png".to_owned(), 404),
-        (format!("filename={job}-0.png&channel=a"), 400),
+        ("filename=../a.png".to_owned(), 400),
+        (format!("filename={job}-1.svg&channel=a"), 400),
         (String::new(), 400),
     ];
     for (query, status) in refused {
@@ -424,26 +447,39 @@ async fn files_are_for_their_tenant_and_never_active_content() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_prompt_with_the_original_name_of_an_upload_is_refused() {
+async fn a_name_means_only_its_own_tenants_upload_and_is_refused_once_that_has_expired() {
     let door = shared_studio();
-    let uploaded = door.send(by(ADA, upload("/upload/image", "logo.svg", SVG))).await.json();
-    let name = text(&uploaded["name"]);
-    let loading = |image: &str| {
-        let mut body = prompt(1);
-        body["prompt"]["1"]["inputs"]["image"] = json!(image);
-        body
-    };
-    for image in ["logo.svg", "mine/logo.svg [input]"] {
-        let told = door.send(by(ADA, post("/prompt", &loading(image)))).await;
-        assert_eq!(refusal(&told).0, 400, "{image}");
-        assert!(text(&told.json()["error"]["message"]).contains(&name));
-    }
-    assert_eq!(door.jobs(), 0);
+    let (key, value) = ("uploads.tenant_mb_max".to_owned(), Some(SettingValue::Number(1)));
+    door.change_settings(vec![SettingChange { key, value }]);
+    door.send(by(ADA, upload("/upload/image", "logo.svg", &[1; 300_000]))).await;
+    let mut body = prompt(1);
+    body["prompt"]["1"]["inputs"] = json!({ "image": "logo.svg", "text": "logo.svg" });
 
-    let mut captioned = loading(&name);
-    captioned["prompt"]["1"]["inputs"]["caption"] = json!("logo.svg");
-    door.accepted(by(ADA, post("/prompt", &captioned))).await;
-    door.accepted(by(BOB, post("/prompt", &loading("logo.svg")))).await;
+    for (key, is_replaced) in [(ADA, true), (BOB, false)] {
+        let (id, job) = door.accepted(by(key, post("/prompt", &body))).await;
+        door.fail(door.start(job));
+        let entry = door.send(by(key, get(&format!("/history/{id}")))).await.json();
+        let inputs = &entry[&id]["prompt"][2]["1"]["inputs"];
+        assert_eq!(
+            (inputs["image"] != "logo.svg", &inputs["text"]),
+            (is_replaced, &json!("logo.svg"))
+        );
+    }
+
+    door.send(by(ADA, upload("/upload/image", "newer.svg", &[2; 300_000]))).await;
+    let told = door.send(by(ADA, post("/prompt", &body))).await;
+    assert_eq!(refusal(&told).0, 404);
+    assert!(text(&told.json()["error"]["message"]).contains("upload it again"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_pool_keeps_the_root_when_another_is_added() {
+    let door = studio();
+    door.commit(Command::pools(PoolChange::Add("a".into(), Protocol::ComfyUi, Author::default())));
+
+    let (id, _) = door.prompted(1).await;
+
+    assert_eq!(door.get("/pools/studio/queue").await.json()["queue_pending"][0][1], id);
 }
 
 #[tokio::test(start_paused = true)]
@@ -501,11 +537,9 @@ async fn every_refusal_has_comfyuis_shape() {
             let uri = request.uri().clone();
             assert_eq!(refusal(&door.send(request).await).0, status, "{uri}");
         }
-        for (path, word) in [("/free", "shared"), ("/upload/mask", "alpha"), ("/users", "editor")] {
-            let told = door.send(by(ADA, post(&at(path), &json!({})))).await;
-            assert_eq!(refusal(&told).0, 404);
-            assert!(text(&told.json()["error"]["message"]).contains(word), "{path}");
-        }
+        let told = door.send(by(ADA, post(&at("/users"), &json!({})))).await;
+        assert_eq!(refusal(&told).0, 404);
+        assert!(text(&told.json()["error"]["message"]).contains("editor"));
     }
     assert_eq!(refusal(&door.send(by(ADA, get("/pools/nope/queue"))).await).0, 404);
     assert_eq!(door.send(by(ADA, get("/api/v1/nope"))).await.json()["error"]["code"], "not_found");

@@ -16,6 +16,8 @@ pub struct PoolKeys {
     pub protocol: Option<Protocol>,
     /// ComfyUI's directory; empty to leave its files there.
     pub directory: PathBuf,
+    /// `engine.comfy_org_key_file`.
+    pub comfy_org_key_file: PathBuf,
 }
 
 impl Config {
@@ -63,7 +65,9 @@ impl Config {
         let is_unused = |key: &str| match key {
             "engine.continuation" => protocol.is_some(),
             "engine.upstream_model" => protocol == Some(Protocol::ComfyUi),
-            "engine.upstream_dir" => protocol != Some(Protocol::ComfyUi),
+            "engine.upstream_dir" | "engine.comfy_org_key_file" => {
+                protocol != Some(Protocol::ComfyUi)
+            }
             _ => false,
         };
         let (defaults, word) = (Config::default(), protocol.map_or(fields::RELAY, Protocol::name));
@@ -128,6 +132,23 @@ mod tests {
         ] {
             let faults = load(engine).expect_err(engine).0;
             assert_eq!(Vec::from_iter(faults.iter().map(|it| &it.key)), [key], "{engine}");
+        }
+    }
+
+    #[test]
+    fn only_comfyui_takes_a_key_for_paid_nodes() {
+        let read = |protocol: &str| {
+            let keys = format!("{UPSTREAM}\nprotocol = '{protocol}'\ncomfy_org_key_file = 'key'");
+            Config::read(&sources(&keys))
+        };
+
+        let (config, faults) = read("comfyui");
+        assert!(faults.is_empty());
+        assert!(config.pool.comfy_org_key_file.ends_with("key"));
+
+        for protocol in ["openai", "openai-images"] {
+            let keys = Vec::from_iter(read(protocol).1.into_iter().map(|fault| fault.key));
+            assert_eq!(keys, ["engine.comfy_org_key_file"], "{protocol}");
         }
     }
 

@@ -35,6 +35,7 @@ pub(super) fn open_pool(
     };
     let mut settings = PoolSettings::new(upstream.clone(), protocol);
     settings.directory.clone_from(&config.pool.directory);
+    settings.comfy_org_key_file.clone_from(&config.pool.comfy_org_key_file);
     Ok(Some(PoolEngine::open(settings, line)?))
 }
 

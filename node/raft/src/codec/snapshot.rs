@@ -11,7 +11,9 @@ use atelier_codec::command::{
     submit_from_proto, submit_to_proto, warnings_from_proto, warnings_to_proto,
 };
 use atelier_codec::fleet::{fleet_from_proto, fleet_to_proto, usage_from_proto, usage_to_proto};
-use atelier_codec::pools::{pool_from_proto, pool_to_proto};
+use atelier_codec::pools::{
+    file_names_from_proto, file_names_to_proto, pool_from_proto, pool_to_proto,
+};
 use atelier_codec::records::{
     author_from_proto, author_to_proto, change_from_proto, change_to_proto, node_from_proto,
     node_to_proto, value_from_proto, value_to_proto,
@@ -234,6 +236,7 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         served: snapshot.served.iter().map(queue_to_proto).collect(),
         ages: snapshot.ages.iter().map(ages_to_proto).collect(),
         setbacks: snapshot.setbacks.iter().map(setbacks_to_proto).collect(),
+        named_files: snapshot.file_names.iter().flat_map(file_names_to_proto).collect(),
         trail: snapshot.trail.iter().map(act_to_proto).collect(),
         cluster: (snapshot.features >= features::CLUSTER_ID)
             .then(|| cluster_to_proto(&snapshot.cluster)),
@@ -273,6 +276,7 @@ fn state_from_proto(
     state.served = decode_all(snapshot.served, queue_from_proto)?;
     state.ages = decode_all(snapshot.ages, ages_from_proto)?.into_iter().collect();
     state.setbacks = decode_all(snapshot.setbacks, setbacks_from_proto)?.into_iter().collect();
+    state.file_names = file_names_from_proto(snapshot.named_files);
     state.marked = LogIndex(snapshot.marked);
     state.trail = snapshot.trail.into_iter().map(act_from_proto).collect();
     state.auth = Arc::new(auth_from_proto(snapshot.auth.unwrap_or_default())?);

@@ -24,7 +24,7 @@ impl State {
         match change {
             PoolChange::Add(name, protocol, author) => {
                 if self.is_new_pool(name, *protocol, None)? {
-                    self.pools.insert(name.as_str().into(), Pool::new(*protocol));
+                    self.add_pool(name.as_str().into(), *protocol);
                     let act = format!("add pool {name} with protocol {protocol}");
                     self.note_act(TrailRecord { index, act, author: author.clone() });
                 }
@@ -52,11 +52,23 @@ impl State {
             PoolChange::StopAwaiting(node) => {
                 let awaiting = self.pools.iter().find(|(_, pool)| pool.awaited.contains_key(node));
                 if let Some(name) = awaiting.map(|(name, _)| Arc::clone(name)) {
-                    self.pools[&name].awaited.remove(node);
+                    self.pools[&name].stop_awaiting(*node);
                 }
             }
+            PoolChange::NameFile(order) => self.name_file(index, order),
         }
         Ok(Reply::Done)
+    }
+
+    fn add_pool(&mut self, name: Arc<str>, protocol: Protocol) {
+        let comfy = self.pools.iter().filter(|(_, pool)| pool.protocol == Protocol::ComfyUi);
+        let comfy = Vec::from_iter(comfy.map(|(name, _)| Arc::clone(name)));
+        if let ([only], Protocol::ComfyUi) = (&comfy[..], protocol)
+            && self.is_resilient()
+        {
+            self.pools[only].is_first = true;
+        }
+        self.pools.insert(name, Pool::new(protocol));
     }
 
     /// Checks that a pool exists or can be created. The node `moving` may have served a model of
@@ -95,7 +107,7 @@ impl State {
 
         self.record_node(register)?;
         if is_new {
-            self.pools.insert(Arc::clone(&name), Pool::new(protocol));
+            self.add_pool(Arc::clone(&name), protocol);
             self.settle_reference_models();
         }
         if is_new && self.is_resilient() {
@@ -141,11 +153,13 @@ impl State {
             return;
         }
 
-        let awaited = &mut self.pools[&name].awaited;
-        if awaited.len() == AWAITED_MAX {
-            *awaited = awaited.without_min().1;
+        let pool = &mut self.pools[&name];
+        if let Some(&(lowest, _)) =
+            pool.awaited.get_min().filter(|_| pool.awaited.len() == AWAITED_MAX)
+        {
+            pool.stop_awaiting(lowest);
         }
-        awaited.insert(node, contents);
+        pool.awaited.insert(node, contents);
     }
 
     /// Ends the wait for the departed workers that a present one replaces.
@@ -156,7 +170,10 @@ impl State {
         let replaced =
             pool.awaited.iter().filter(|(id, it)| **id == node || digests.contains(&Some(**it)));
         for id in Vec::from_iter(replaced.map(|(id, _)| *id)) {
-            self.pools[name].awaited.remove(&id);
+            match id == node {
+                true => drop(self.pools[name].awaited.remove(&id)),
+                false => self.pools[name].stop_awaiting(id),
+            }
         }
     }
 
@@ -166,13 +183,16 @@ impl State {
         if catalogs.get(&node) == Some(&digest) {
             return Ok(());
         }
-        // Only a pool's sole catalog can have outlived its worker.
+        let pool = &self.pools[&name];
         let has_left =
             |id: &NodeId| self.node(*id).is_none_or(|it| self.pool_of(it) != Some(&*name));
-        let is_outdated = catalogs.keys().next().is_some_and(has_left);
+        let outdated =
+            pool.catalogs.keys().filter(|id| has_left(id) && !pool.awaited.contains_key(*id));
+        let outdated = Vec::from_iter(outdated.copied());
+
         let catalogs = &mut self.pools[&name].catalogs;
-        if is_outdated {
-            catalogs.clear();
+        for id in outdated {
+            catalogs.remove(&id);
         }
         catalogs.insert(node, digest);
         self.undecline(node);
@@ -180,13 +200,13 @@ impl State {
         Ok(())
     }
 
-    /// Drops the catalog of a node that is about to leave its pool, unless it is the last one.
+    /// Drops the catalog of a node that is about to leave its pool, unless it is awaited.
     pub(super) fn leave_pool(&mut self, node: NodeId) {
         let name = self.nodes.get(&node).and_then(|node| node.serves.as_deref());
         let Some(pool) = name.and_then(|name| self.pools.get_mut(name)) else { return };
         pool.contents.remove(&node);
-        if pool.catalogs.len() > 1 {
-            pool.catalogs.remove(&node);
+        if !pool.awaited.contains_key(&node) {
+            pool.drop_catalog(node);
         }
     }
 
@@ -198,6 +218,20 @@ impl State {
             let (mean, sample) = (pool.engine_us_mean, engine_us / u64::from(submit.cost));
             pool.engine_us_mean =
                 if mean == 0 { sample } else { mean - mean / MEAN_PARTS + sample / MEAN_PARTS };
+        }
+    }
+}
+
+impl Pool {
+    fn stop_awaiting(&mut self, node: NodeId) {
+        self.awaited.remove(&node);
+        self.drop_catalog(node);
+    }
+
+    /// The last catalog stays, so that an empty pool can still describe itself.
+    fn drop_catalog(&mut self, node: NodeId) {
+        if self.catalogs.len() > 1 {
+            self.catalogs.remove(&node);
         }
     }
 }

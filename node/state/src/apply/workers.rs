@@ -132,7 +132,10 @@ impl State {
                 PoolChange::ReportCatalog(node, _) | PoolChange::ReportContents(node, _) => {
                     *node == worker
                 }
-                PoolChange::Add(..) | PoolChange::Remove(..) | PoolChange::StopAwaiting(_) => false,
+                PoolChange::Add(..)
+                | PoolChange::Remove(..)
+                | PoolChange::StopAwaiting(_)
+                | PoolChange::NameFile(_) => false,
             },
             Command::RemoveNode(it) => it.node == worker && it.author == Author::default(),
             Command::ChangeRegions(it) => {

@@ -51,10 +51,12 @@ fn check_pools(state: &State) -> Result<(), Violation> {
     let count = state.pools.len();
     ensure(count <= most, Invariant::S6, || format!("{count} pools"))?;
     for (name, pool) in state.pools() {
-        let fits = is_pool_name(name) && pool.catalogs.len() <= NODES_MAX + WORKERS_MAX + 1;
+        let fits = is_pool_name(name)
+            && pool.catalogs.len() <= NODES_MAX + WORKERS_MAX + crate::pools::AWAITED_MAX;
         ensure(fits, Invariant::S6, || format!("pool {name:?} is outside its limits"))?;
         let is_worker = |id| state.node(id).is_some_and(|it| it.serves.as_deref() == Some(name));
-        let is_current = pool.catalogs.len() <= 1 || pool.catalogs.keys().copied().all(is_worker);
+        let is_expected = |id: &_| is_worker(*id) || pool.awaited.contains_key(id);
+        let is_current = pool.catalogs.len() <= 1 || pool.catalogs.keys().all(is_expected);
         ensure(is_current && state.reference_model(name).is_none(), Invariant::S7, || {
             format!("pool {name:?} has a departed worker's catalog, or a reference model")
         })?;

@@ -1,6 +1,7 @@
 //! Checks the setbacks of jobs, the workers that pools wait for, and the reports of disk space.
 
 use super::{Invariant, Violation, ensure};
+use crate::file_names::{NAMES_MAX, TENANT_NAMES_MAX};
 use crate::pools::AWAITED_MAX;
 use crate::setbacks::ERROR_BYTES_MAX;
 use crate::state::State;
@@ -9,9 +10,10 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     let is_empty = state.setbacks.is_empty()
         && state.pools.values().all(|pool| pool.contents.is_empty() && pool.awaited.is_empty())
         && state.cluster.space.is_empty()
+        && state.file_names.is_empty()
         && state.cluster.restored_ms == 0;
     ensure(state.is_resilient() || is_empty, Invariant::S7, || {
-        "setbacks, awaited workers or disk space below feature level 26".to_owned()
+        "setbacks, awaited workers, file names or disk space below feature level 26".to_owned()
     })?;
 
     for (id, setbacks) in state.setbacks.iter() {
@@ -30,6 +32,10 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
             format!("pool {name:?} confuses its workers: {pool:?}")
         })?;
     }
+
+    let is_bounded = state.file_names_count() <= NAMES_MAX
+        && state.file_names.values().all(|names| (1..=TENANT_NAMES_MAX).contains(&names.len()));
+    ensure(is_bounded, Invariant::S6, || "there are too many file names".to_owned())?;
 
     let result_bytes: u64 = state.jobs.values().map(|job| job.result_bytes()).sum();
     let is_sound = result_bytes == state.results.total

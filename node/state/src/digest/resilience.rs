@@ -1,6 +1,7 @@
-//! The canonical encoding of setbacks, awaited workers and disk space.
+//! The canonical encoding of setbacks, awaited workers, file names and disk space.
 
 use super::Encoder;
+use crate::file_names::NamedFile;
 use crate::setbacks::Setbacks;
 use crate::space::Space;
 use crate::state::State;
@@ -22,6 +23,16 @@ impl Encoder {
                 out.bytes(&contents.0);
             });
         }
+
+        self.list(state.pools.values(), |out, pool| out.number(pool.is_first.into()));
+        self.list(state.file_names.iter(), |out, (tenant, names)| {
+            out.text(tenant);
+            out.list(names.iter(), |out, (name, NamedFile { input, bytes, used })| {
+                out.text(name);
+                out.text(input);
+                out.tags(&[*bytes, used.0]);
+            });
+        });
 
         self.list(&state.cluster.space, |out, (node, Space { free_bytes, full_store_bytes })| {
             out.number(node.0);

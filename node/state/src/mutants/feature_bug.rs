@@ -58,6 +58,7 @@ pub enum FeatureBug {
     DepartedWorkerForgotten,
     CatalogDefaultsCompared,
     RestoredJobsExpire,
+    OverwriteIgnored,
 }
 
 impl FeatureBug {

@@ -3,6 +3,8 @@
 mod access;
 mod awaited;
 mod declines;
+mod file_names;
+mod models;
 mod steps;
 
 use crate::registry::rig::Rig;

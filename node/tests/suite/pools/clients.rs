@@ -72,3 +72,38 @@ async fn listening_and_polling_clients_do_not_notice_that_the_leader_is_killed()
 
     assert!(clients.wait().unwrap().success(), "see the script's error above");
 }
+
+/// Runs cases of `protocol.py`, one after another.
+async fn check_protocol(cases: &[&str]) {
+    let servers = (0..2).map(|_| ComfyUi::start(Options::default()));
+    let Some(servers) = servers.collect::<Option<Vec<ComfyUi>>>() else { return };
+    let cluster = start_nodes(&servers).await;
+
+    let start = Instant::now();
+    while !cluster.get(1, "/api/v1/pools").await.1.contains("\"slots\":2") {
+        assert!(start.elapsed() < PATIENCE, "a server is not ready");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+
+    for case in cases {
+        let mut client = comfyui::python("protocol").unwrap();
+        client.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suite/pools"));
+        client.arg(case).args([1, 2, 3].map(|node| format!("http://{}", cluster.http(node))));
+        assert!(client.status().unwrap().success(), "{case}: see the script's error above");
+    }
+}
+
+#[tokio::test]
+async fn uploads_and_results_keep_their_names_on_every_node() {
+    check_protocol(&["names", "results"]).await;
+}
+
+#[tokio::test]
+async fn a_socket_hears_of_one_prompt_at_a_time_and_a_bad_prompt_is_refused_at_once() {
+    check_protocol(&["socket", "refusals"]).await;
+}
+
+#[tokio::test]
+async fn a_stop_cancels_one_prompt() {
+    check_protocol(&["stops"]).await;
+}

@@ -1,7 +1,7 @@
 """Two of ComfyUI's kinds of client follow the same prompts, while `clients.rs` kills the leader.
 
 Arguments: the URL for the WebSocket, the URL for polling, and workflows that save one color each.
-It prints a line when all prompts have started.
+It prints a line when the first prompt has started.
 """
 
 import asyncio
@@ -37,7 +37,7 @@ async def listen(session, socket, colors):
             continue
         prompt_id = data["prompt_id"]
         seen[prompt_id].append(kind)
-        if kind == "execution_start" and all(seen.values()):
+        if kind == "execution_start" and sum(map(bool, seen.values())) == 1:
             print("started", flush=True)
         if kind == "end":
             history = await get(session, f"{LISTEN_URL}/history/{prompt_id}")

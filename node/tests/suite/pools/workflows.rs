@@ -58,8 +58,8 @@ fn a_result_is_whole_and_its_own_or_the_job_fails_with_the_reason() {
     assert_eq!(pixels(&files(&cluster, PRIMARY, &until_ended(&cluster, &first))), plain(0x336699));
 
     // From its cache, the server would name the file that the worker has deleted.
-    let outputs = server.directory().join("output/atelier");
-    let is_clean = || fs::read_dir(&outputs).into_iter().flatten().next().is_none();
+    let outputs = server.directory().join("output");
+    let is_clean = || fs::read_dir(&outputs).unwrap().all(|it| it.unwrap().path().is_dir());
     eventually("the server's copy is deleted", || is_clean().then_some(()));
     let repeated = run(&cluster, &graphs::plain(0x336699));
     assert_eq!(pixels(&files(&cluster, PRIMARY, &repeated)), plain(0x336699));
@@ -132,4 +132,22 @@ fn a_workflow_runs_on_the_server_that_has_its_model_and_nodes() {
     assert!(error(&job).contains("c.safetensors"), "{job}");
     servers[1].add_model("c.safetensors");
     assert_eq!(pixels(&files(&cluster, PRIMARY, &run(&cluster, &needs_c))), plain(9));
+}
+
+#[test]
+fn the_command_line_saves_the_files_of_a_packed_result() {
+    let Some((cluster, [server])) = start([Options::default()]) else { return };
+    let _worker = cluster.start_pool_worker("worker", &cluster.add_pool(), &server, &[]);
+    let mut workflow = graphs::batch(0x336699, 81);
+    workflow["8"] = graphs::video(70 << 20)["9"].take();
+
+    let job = run(&cluster, &workflow);
+    cluster.cli(&["job", "fetch", text(&job["id"]), "--to", "out/"]).ok();
+
+    let paths = fs::read_dir(cluster.path("out")).unwrap().map(|entry| entry.unwrap().path());
+    let (video, frames): (Vec<_>, Vec<_>) = paths.partition(|it| it.extension().unwrap() == "mp4");
+    let frames = Vec::from_iter(frames.iter().map(|path| fs::read(path).unwrap()));
+    assert_eq!(pixels(&frames), vec![plain(0x336699).remove(0); 81]);
+    let rendered = fs::read(server.directory().join("output/video/test_00001_.mp4")).unwrap();
+    assert!(fs::read(&video[0]).unwrap() == rendered);
 }

@@ -33,6 +33,7 @@ const summaries = new Map(
     output_not_labelled: "部分输出无法添加 AI 生成标识",
     outputs_skipped: "ComfyUI 跳过了工作流的部分输出",
     file_not_returned: "工作流的某个节点未返回文件，其保存的内容仅在服务器上",
+    previews_dropped: "结果中省略了工作流的部分预览图",
     ...importSummaries,
     warnings_omitted: "其余警告已省略",
   }),

@@ -18,7 +18,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Time between two readings of an idle server.
+/// Time between two readings.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// The pause after a reading, as a multiple of its duration. It blocks the server's other routes,
 /// and each declined workflow asks for one.
@@ -43,12 +43,11 @@ struct Catalog {
 }
 
 impl Comfy {
-    /// Reads the catalog while the server is idle, and after a decline.
+    /// Reads the catalog regularly, and after a decline. Nodes refuse the models that it lacks.
     pub(super) async fn keep_catalog(&self) -> Infallible {
         loop {
-            let is_wanted = timeout(REFRESH_INTERVAL, self.catalog_wanted.notified()).await.is_ok();
-            let is_idle = self.turn.try_lock().is_ok();
-            if self.server.is_ready() && (is_wanted || is_idle) {
+            drop(timeout(REFRESH_INTERVAL, self.catalog_wanted.notified()).await);
+            if self.server.is_ready() {
                 let begun = Instant::now();
                 self.refresh_catalog().await;
                 sleep(begun.elapsed() * PAUSE_FACTOR).await;

@@ -4,7 +4,7 @@ use super::compute;
 use super::history::{self, Entry};
 use crate::health::{CHECK_TIMEOUT, authorization, check_key};
 use crate::server::Server;
-use crate::transport::{Unavailable, metered_body, read_unless_stalled, unless_stalled};
+use crate::transport::{Unavailable, metered_body, unless_stalled};
 use atelier_proto::transfer::time_at_floor;
 use atelier_workflow::OutputFile;
 use atelier_workflow::json::without_non_finite;
@@ -14,7 +14,7 @@ use reqwest::header::{
     CONNECTION, CONTENT_TYPE, HeaderMap, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE,
 };
 use reqwest::multipart::{Form, Part};
-use reqwest::{RequestBuilder, StatusCode, Upgraded};
+use reqwest::{RequestBuilder, Response, StatusCode, Upgraded};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -31,7 +31,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 /// is not ASCII.
 const JSON_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of a message on the socket; a longer one closes it.
-const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
+const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of an upload that a socket may have taken and not yet sent, so that they show no progress.
 const BUFFERED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// How long it may take to validate a prompt or to list the node classes. A file gets more time.
@@ -120,20 +120,14 @@ impl<'a> Client<'a> {
         Ok(response.await??.status())
     }
 
-    /// Fetches a file. Its content is `None` if it has more than `bytes_max`.
-    pub(super) async fn view(
-        &self,
-        file: &OutputFile,
-        bytes_max: usize,
-    ) -> Result<(StatusCode, Option<Vec<u8>>), Unavailable> {
+    /// Asks for a file, and returns once its headers have arrived.
+    pub(super) async fn view(&self, file: &OutputFile) -> Result<Response, Unavailable> {
         let [name, folder, kind] =
             [&file.filename, &file.subfolder, &file.kind].map(|it| escaped(it));
         let path = format!("/view?filename={name}&subfolder={folder}&type={kind}");
         let transport = &self.server.transport;
         let response = timeout(SLOW_TIMEOUT, transport.send(transport.get(&path, &self.headers)));
-        let response = response.await.map_err(|_| Unavailable::Unresponsive)??;
-
-        Ok((response.status(), read_unless_stalled(response, bytes_max, SLOW_TIMEOUT).await?))
+        Ok(response.await.map_err(|_| Unavailable::Unresponsive)??)
     }
 
     /// Opens the socket for a client's events, and waits until the server has registered it.

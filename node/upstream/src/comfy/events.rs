@@ -1,8 +1,9 @@
-//! Turns a prompt's events into steps and previews. They never decide how it has ended.
+//! Turns a prompt's events into steps, previews and sent files. They never decide how it has ended.
 
 use super::client::Socket;
 use super::compute;
 use super::excerpt::excerpt;
+use super::sent::Sent;
 use atelier_engine::pool::NODE_STAGE_PREFIX;
 use atelier_engine::port::{EngineEvent, EngineStep, PREVIEW_BYTES_MAX, Preview, StageTimes};
 use atelier_workflow::json::without_non_finite;
@@ -11,6 +12,7 @@ use futures_util::StreamExt;
 use image::codecs::jpeg::JpegEncoder;
 use image::{ImageReader, Limits};
 use serde::Deserialize;
+use std::collections::BTreeSet;
 use std::io::Cursor;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
@@ -35,6 +37,8 @@ pub(super) struct Signals {
     pub(super) alive: Notify,
     /// It may have ended.
     pub(super) ended: Notify,
+    /// The socket has nothing more for it.
+    pub(super) drained: Notify,
 }
 
 /// The progress of one prompt.
@@ -42,6 +46,7 @@ pub(super) struct Progress<'a> {
     prompt_id: &'a str,
     events: &'a mpsc::Sender<EngineEvent>,
     signals: &'a Signals,
+    last_nodes: &'a BTreeSet<String>,
     /// The running node, and the graph's node that stands for it.
     running: Option<(String, String)>,
     last: Option<EngineStep>,
@@ -49,6 +54,7 @@ pub(super) struct Progress<'a> {
     is_held: bool,
     /// Why a node has blocked the nodes after it. The history does not show that.
     pub(super) blocked: Option<String>,
+    pub(super) sent: Sent,
 }
 
 #[derive(Deserialize)]
@@ -60,7 +66,7 @@ struct Event {
 
 #[derive(Deserialize)]
 struct Data {
-    prompt_id: String,
+    prompt_id: Option<String>,
     node: Option<String>,
     display_node: Option<String>,
     value: Option<f64>,
@@ -74,9 +80,11 @@ impl<'a> Progress<'a> {
         prompt_id: &'a str,
         events: &'a mpsc::Sender<EngineEvent>,
         signals: &'a Signals,
+        last_nodes: &'a BTreeSet<String>,
     ) -> Progress<'a> {
         let (running, last, is_held, blocked) = (None, None, false, None);
-        Progress { prompt_id, events, signals, running, last, is_held, blocked }
+        let sent = Sent::default();
+        Progress { prompt_id, events, signals, last_nodes, running, last, is_held, blocked, sent }
     }
 
     /// Reads a socket until it is closed.
@@ -102,14 +110,20 @@ impl<'a> Progress<'a> {
             return self.signals.alive.notify_one();
         }
         let event = serde_json::from_slice::<Event>(&without_non_finite(text)).ok();
-        let Some(Event { kind, data }) = event.filter(|it| it.data.prompt_id == self.prompt_id)
-        else {
-            return;
-        };
+        let Some(Event { kind, data }) = event else { return };
+        match data.prompt_id {
+            Some(id) if id == self.prompt_id => {}
+            None if kind == "progress" => return self.sent.marker = data.value.map(|it| it as u32),
+            _ => return,
+        }
+
         self.signals.alive.notify_one();
         self.release();
         match (kind.as_str(), data.node) {
-            ("executing", None) => self.signals.ended.notify_one(),
+            ("executing", None) => {
+                self.signals.ended.notify_one();
+                self.signals.drained.notify_one();
+            }
             ("executing", Some(node)) => {
                 let shown = data.display_node.unwrap_or_else(|| node.clone());
                 self.hold(step(&shown, 0.0, 0.0));
@@ -131,9 +145,17 @@ impl<'a> Progress<'a> {
         }
     }
 
-    /// Takes a frame that begins with its type. Type 1 continues with a format and a preview.
+    /// Takes a frame that begins with its type. Type 1 continues with a format and an image.
     pub(super) async fn take_binary(&mut self, frame: Bytes) {
         self.signals.alive.notify_one();
+        let is_file = self.sent.marker.is_some() || frame.starts_with(&[0, 0, 0, 1]);
+        let sender = self.running.as_ref().filter(|(_, shown)| self.last_nodes.contains(shown));
+        if let Some((_, node)) = sender.filter(|_| is_file) {
+            // Not as a preview too, because its client would save that as well.
+            return self.sent.add(node, frame);
+        }
+
+        self.sent.marker = None;
         let [0, 0, 0, 1, 0, 0, 0, 1 | 2, ..] = frame[..] else { return };
         let image = frame.slice(8..);
         let preview = match image.len() {

@@ -1,17 +1,18 @@
 //! Deletes workers' files in `engine.upstream_dir`, since ComfyUI has no route for that.
 //!
-//! Only `{input,output,temp}/atelier/ID` is deleted. A workflow can run code there, so each folder
-//! is opened relative to its parent, and no link is followed.
+//! Only `{input,output,temp}/atelier/ID` is deleted, and the files that a prompt has written. A workflow
+//! can run code there, so each folder is opened relative to its parent, and no link is followed.
 
 use super::prompt::{FOLDER, is_id};
-use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, openat, unlinkat};
+use atelier_workflow::OutputFile;
+use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, openat, statat, unlinkat};
 use rustix::io::Errno;
 use std::ffi::{CStr, CString};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const KINDS: [&str; 3] = ["input", "output", "temp"];
 /// The age at which another process's folder is deleted. Until then, it may belong to the worker of
@@ -20,12 +21,21 @@ pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 /// Levels of folders; deeper ones stay.
 const DEPTH_MAX: u32 = 64;
 
-/// The folders to delete.
+/// What to delete.
 pub(super) enum Which {
-    /// Those of these prompts and workers.
-    Named(Vec<String>),
-    /// Those that a worker has left when it was killed.
+    /// The folder of the worker with this id, and files of its prompts.
+    Own(String, Vec<Written>),
+    /// The folders that a worker has left when it was killed.
     Abandoned,
+}
+
+/// A file that a prompt has listed. A node may also list an older file, which is not ours to delete.
+pub(super) struct Written {
+    pub(super) file: OutputFile,
+    /// As it was fetched.
+    pub(super) bytes: u64,
+    /// When its prompt was submitted.
+    pub(super) since: SystemTime,
 }
 
 /// Checks that a directory, if one is set, is ComfyUI's.
@@ -42,7 +52,7 @@ pub(super) async fn check(directory: &Path) -> Result<(), String> {
         .to_owned())
 }
 
-/// Deletes folders, if a directory is set. A failure is only logged.
+/// Deletes files, if a directory is set. A failure is only logged.
 pub(super) async fn delete(directory: &Path, which: Which) {
     if directory.as_os_str().is_empty() {
         return;
@@ -66,12 +76,19 @@ pub(super) async fn delete(directory: &Path, which: Which) {
 fn delete_in(directory: &Path, kind: &str, which: &Which) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = openat(CWD, directory, flags, Mode::empty())?;
-    let own = open(open(root, kind)?, FOLDER)?;
+    let top = open(root, kind)?;
     let mut result = Ok(());
+    if let Which::Own(_, written) = which {
+        for written in written.iter().filter(|it| it.file.kind == kind) {
+            result = result.and(remove_written(&top, written));
+        }
+    }
+
+    let Ok(own) = open(&top, FOLDER) else { return result };
     for name in names(&own)? {
         let id = name.to_str().unwrap_or_default();
         let is_chosen = match which {
-            Which::Named(ids) => ids.iter().any(|it| it == id),
+            Which::Own(worker, _) => worker == id,
             Which::Abandoned => age(&own, id).is_some_and(|age| age >= ABANDONED_AFTER),
         };
         if is_id(id) && is_chosen {
@@ -79,6 +96,25 @@ fn delete_in(directory: &Path, kind: &str, which: &Which) -> io::Result<()> {
         }
     }
     result
+}
+
+fn remove_written(top: &OwnedFd, Written { file, bytes, since }: &Written) -> io::Result<()> {
+    let path = format!("{}/{}", file.subfolder, file.filename);
+    let mut parts = Vec::from_iter(path.split(['/', '\\']).filter(|part| !part.is_empty()));
+    let Some(name) = parts.pop().filter(|_| !parts.contains(&"..")) else { return Ok(()) };
+    let mut folder = top.try_clone()?;
+    for part in parts {
+        folder = open(&folder, part)?;
+    }
+
+    // File systems may round the time down to a second.
+    let stat = statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    let since_s = since.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let is_new = u64::try_from(stat.st_mtime).is_ok_and(|modified_s| modified_s + 1 >= since_s);
+    if is_new && u64::try_from(stat.st_size) == Ok(*bytes) {
+        unlinkat(&folder, name, AtFlags::empty())?;
+    }
+    Ok(())
 }
 
 fn remove(parent: &OwnedFd, name: &CStr, depth_left: u32) -> io::Result<()> {

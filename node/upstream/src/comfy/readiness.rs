@@ -3,7 +3,7 @@
 use super::client::{Client, Queued, check_status, malformed};
 use super::prompt::{CLIENT_PREFIX, client_prefix};
 use super::run::{Failure, Run};
-use super::{Comfy, Memory, files};
+use super::{Comfy, InMemory, Memory, files};
 use crate::health::CHECK_TIMEOUT;
 use crate::server::Checks;
 use crate::transport::Unavailable;
@@ -32,7 +32,7 @@ const PROBE: &str = r#"{
 const SAVING_PROBE: &str = r#"{
     "1": {"class_type": "EmptyImage",
           "inputs": {"width": 8, "height": 8, "batch_size": 1, "color": 0}},
-    "2": {"class_type": "SaveImage", "inputs": {"images": ["1", 0], "filename_prefix": "probe"}},
+    "2": {"class_type": "SaveImage", "inputs": {"images": ["1", 0], "filename_prefix": "atelier/probe"}},
     "3": {"class_type": "PreviewImage", "inputs": {"images": ["1", 0]}}
 }"#;
 
@@ -41,6 +41,7 @@ impl Checks for Comfy {
     type Health = String;
 
     async fn check(&self) -> Result<String, Unavailable> {
+        self.paid_key().await?;
         let client = Client::new(&self.server).await?;
         match client.get("/system_stats", CHECK_TIMEOUT).await? {
             (StatusCode::NOT_FOUND, _) => Err(malformed("/system_stats")),
@@ -182,7 +183,16 @@ impl Comfy {
     ) -> Result<(), Unavailable> {
         let (events, inputs) = (mpsc::channel(1).0, Inputs::default());
         let (worker, offers) = (&*self.id, &self.offers);
-        let run = Run { client, worker, offers, events: &events, silence_max: STUCK_AFTER };
+        let (events, delivery) = (&events, &InMemory::default());
+        let run = Run {
+            client,
+            worker,
+            offers,
+            events,
+            silence_max: STUCK_AFTER,
+            delivery,
+            paid_key: None,
+        };
         let ended = run.workflow(Bytes::from_static(workflow.as_bytes()), &inputs, memory).await;
         // The next check cancels it.
         memory.queued = None;

@@ -1,19 +1,19 @@
-//! Takes a workflow through the server: uploads, submits, waits and fetches the files.
+//! Takes a workflow through the server: uploads, submits, and waits for its end.
 
 use super::client::{Client, Socket, check_status};
 use super::events::{Progress, Signals};
-use super::excerpt::{excerpt, node_name};
+use super::excerpt::node_name;
+use super::fetch::Fetch;
 use super::history::Entry;
 use super::offers::Offers;
-use super::prompt::{Prompt, folder, without_folder};
+use super::prompt::{Prompt, folder};
+use super::sent::Sent;
 use super::validation::{judge, missing_choices, outputs_skipped, too_large};
 use super::{Memory, compute, failed, refused};
 use crate::transport::Unavailable;
-use atelier_engine::port::{EngineError, EngineEvent, Inputs, Output, WorkError};
+use atelier_engine::port::{Delivery, EngineEvent, Inputs, Output, WorkError};
 use atelier_state::Warning;
 use atelier_state::blame::Cause;
-use atelier_workflow::Manifest;
-use atelier_workflow::media::media_type;
 use bytes::Bytes;
 use reqwest::StatusCode;
 use std::convert::Infallible;
@@ -21,10 +21,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-/// Bytes of one file, which is the limit of an artifact.
-pub(super) const FILE_BYTES_MAX: usize = 64 << 20;
-/// Bytes of all files of a result, which are held in memory until they are stored.
-pub(super) const RESULT_BYTES_MAX: usize = 512 << 20;
+/// How long the socket may lag behind the history.
+const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// Time between polls. The last event causes one at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Time between polls without a socket, and after one that has failed.
@@ -43,6 +41,9 @@ pub(super) struct Run<'a> {
     pub(super) events: &'a mpsc::Sender<EngineEvent>,
     /// How long the server may send no event about a prompt.
     pub(super) silence_max: Duration,
+    pub(super) delivery: &'a dyn Delivery,
+    /// The key for paid nodes.
+    pub(super) paid_key: Option<String>,
 }
 
 /// Why a workflow has no result.
@@ -76,7 +77,7 @@ enum Place {
 }
 
 impl Run<'_> {
-    /// Returns a workflow's files, and last its manifest.
+    /// Returns those of a workflow's files that were not stored early, and last its manifest.
     ///
     /// # Cancel safety
     /// `memory` always names the prompts that have to be cancelled and forgotten.
@@ -89,12 +90,13 @@ impl Run<'_> {
         let mut is_repeated = false;
         loop {
             let (stored, worker) = (request.clone(), self.worker.to_owned());
-            let writers = memory.writers.clone();
-            let made = compute(stored.len(), move || Prompt::new(&stored, &worker, &writers));
+            let (writers, key) = (memory.writers.clone(), self.paid_key.clone());
+            let made = compute(stored.len(), move || Prompt::new(&stored, &worker, &writers, key));
             let mut prompt = made.await?;
             memory.prompts.insert(prompt.id.clone());
             self.upload(&prompt, inputs).await?;
-            let (entry, mut warnings) = self.execute(&mut prompt, memory).await?;
+            let (entry, sent, mut warnings) = self.execute(&mut prompt, memory).await?;
+
             let classes = prompt.classes.clone();
             let read = compute(entry.size(), move || (entry.manifest(&classes), entry));
             let (manifest, entry) = read.await;
@@ -105,23 +107,32 @@ impl Run<'_> {
             for file in &manifest.files {
                 memory.writers.extend(prompt.classes.get(entry.source(file)).cloned());
             }
-            match entry.cached_source(&manifest) {
-                None => {
-                    // A skipped node has written nothing, and has its own warning.
-                    let unreturned = file_not_returned(&prompt, &entry, &manifest);
-                    memory.kept.extend(unreturned.is_some().then(|| prompt.id.clone()));
-                    if warnings.is_empty() {
-                        warnings.extend(unreturned);
-                    }
-                    return self.fetch(manifest, &prompt, warnings).await;
-                }
-                // The server has run its class before this process began. Now it is known.
-                Some(_) if !is_repeated => is_repeated = true,
-                Some(id) => {
-                    let node = node_name(id, &prompt.classes);
+
+            // The server has run that class before this process began. Now it is known.
+            let is_first = !std::mem::replace(&mut is_repeated, true);
+            match entry.cached_source(&manifest).map(|id| node_name(id, &prompt.classes)) {
+                None => {}
+                Some(_) if is_first => continue,
+                Some(node) => {
                     let text = format!("{node} returns another job's files from ComfyUI's cache");
                     return Err(failed(text).into());
                 }
+            }
+            if sent.may_be_incomplete(&prompt) {
+                return Err(lost("its socket was closed while it sent images; check its /ws"));
+            }
+
+            let lists_files = |node: &str| manifest.files.iter().any(|it| entry.source(it) == node);
+            // A skipped node has written nothing, and has its own warning.
+            if warnings.is_empty() {
+                warnings.extend(file_not_returned(&prompt, lists_files));
+            }
+            let sent = sent.into_results(&prompt, lists_files)?;
+            let fetch = Fetch::new(self.client, self.delivery, &prompt, warnings);
+            let fetched = fetch.result(manifest, sent).await?;
+            if !(is_first && fetched.has_foreign_file) {
+                memory.fetched = fetched.written;
+                return Ok(fetched.outputs);
             }
         }
     }
@@ -144,7 +155,7 @@ impl Run<'_> {
         &self,
         prompt: &mut Prompt,
         memory: &mut Memory,
-    ) -> Result<(Entry, Vec<Warning>), Failure> {
+    ) -> Result<(Entry, Sent, Vec<Warning>), Failure> {
         let socket = self.client.socket(&prompt.client_id).await.map_err(Failure::NotBegun)?;
         if socket.is_none() {
             tracing::warn!("ComfyUI's /ws is unavailable, so the workflow reports no progress");
@@ -171,22 +182,28 @@ impl Run<'_> {
         })?;
 
         let signals = Signals::default();
-        let mut progress = Progress::new(&prompt.id, self.events, &signals);
+        let mut progress = Progress::new(&prompt.id, self.events, &signals, &prompt.last_nodes);
         let silent =
             async { while timeout(self.silence_max, signals.alive.notified()).await.is_ok() {} };
         let listening = self.listen(socket, &prompt.client_id, &mut progress, &signals);
-        let entry = tokio::select! {
+        let ended = async {
+            let entry = self.poll(&prompt.id, &signals).await?;
+            Ok::<_, Failure>((entry, timeout(DRAIN_MAX, signals.drained.notified()).await.is_ok()))
+        };
+        let (entry, is_drained) = tokio::select! {
             biased;
-            entry = self.poll(&prompt.id, &signals) => entry?,
+            ended = ended => ended?,
             () = silent => return Err(Failure::Silent(self.silence_max)),
             never = listening => match never {},
         };
+
         memory.queued = None;
         warnings.extend(progress.blocked.as_deref().map(outputs_skipped));
-        Ok((entry, warnings))
+        progress.sent.has_gap |= !is_drained;
+        Ok((entry, progress.sent, warnings))
     }
 
-    /// Follows the events. A closed socket fails nothing.
+    /// Follows the events. A closed socket loses only what a node sends over it.
     async fn listen(
         &self,
         mut socket: Option<Socket>,
@@ -198,6 +215,8 @@ impl Run<'_> {
             if let Some(socket) = socket {
                 progress.follow(socket).await;
             }
+            progress.sent.has_gap = true;
+            signals.drained.notify_one();
             for _ in 0..POLLS_BEFORE_RECONNECT {
                 signals.ended.notify_one();
                 sleep(FAST_POLL_INTERVAL).await;
@@ -236,72 +255,22 @@ impl Run<'_> {
             None => self.client.history(id).await?.map_or(Place::Nowhere, Place::History),
         })
     }
-
-    async fn fetch(
-        &self,
-        mut manifest: Manifest,
-        prompt: &Prompt,
-        warnings: Vec<Warning>,
-    ) -> Result<Vec<Output>, Failure> {
-        let (mut contents, mut bytes_left) = (Vec::new(), RESULT_BYTES_MAX);
-        for file in &mut manifest.files {
-            let viewed = self.client.view(file, bytes_left.min(FILE_BYTES_MAX)).await;
-            file.filename = without_folder(&file.filename, &prompt.id);
-            file.subfolder = without_folder(&file.subfolder, &prompt.id);
-            let (name, node) = (excerpt(&file.filename), node_name(&file.node, &prompt.classes));
-            let content =
-                content_of(viewed.map_err(lost)?, &format!("{name} of {node}"), bytes_left)?;
-            bytes_left -= content.len();
-            contents.push(content);
-        }
-        contents.push(manifest.to_bytes().map_err(refused)?);
-        let output = |(data, image): (Vec<u8>, u32)| Output {
-            image,
-            media_type: media_type(&data).to_owned(),
-            data: data.into(),
-            warnings: warnings.clone(),
-        };
-        Ok(contents.into_iter().zip(0..).map(output).collect())
-    }
 }
 
 /// Warns of a node that saves files without listing them, as those for models and 3D scenes do.
-fn file_not_returned(prompt: &Prompt, entry: &Entry, manifest: &Manifest) -> Option<Warning> {
-    let is_listed = |node: &str| manifest.files.iter().any(|file| entry.source(file) == node);
-    let node = prompt.savers.iter().find(|node| !is_listed(node))?;
+fn file_not_returned(prompt: &Prompt, lists_files: impl Fn(&str) -> bool) -> Option<Warning> {
+    let node = prompt.savers.iter().find(|node| !lists_files(node))?;
     Some(Warning {
         code: "file_not_returned".to_owned(),
         field: "workflow".to_owned(),
         message: format!(
-            "{} returned no file, so the result lacks what it may have saved; look in output/{} on \
-             the server within a day",
-            node_name(node, &prompt.classes),
-            folder(&prompt.id)
+            "{} returned no file, so the result lacks what it may have saved; look in the server's \
+             output folder",
+            node_name(node, &prompt.classes)
         ),
     })
 }
 
-/// Converts the response to `GET /view`, for a result that has capacity for `bytes_left`.
-pub(super) fn content_of(
-    (status, content): (StatusCode, Option<Vec<u8>>),
-    file: &str,
-    bytes_left: usize,
-) -> Result<Vec<u8>, WorkError> {
-    let (file_mib, result_mib) = (FILE_BYTES_MAX >> 20, RESULT_BYTES_MAX >> 20);
-    match content {
-        // A custom node may name a file that it has not written.
-        _ if status != StatusCode::OK => {
-            let text = format!("ComfyUI returned {status} for the file {file}");
-            Err(WorkError::from(EngineError::Crashed(text)).caused_by(Cause::PresumedRequest))
-        }
-        Some(content) => Ok(content),
-        None if bytes_left < FILE_BYTES_MAX => Err(refused(format!(
-            "the workflow's files exceed {result_mib} MiB together; save fewer or smaller ones"
-        ))),
-        None => Err(refused(format!("the file {file} exceeds {file_mib} MiB; make it smaller"))),
-    }
-}
-
-fn lost(cause: impl ToString) -> Failure {
+pub(super) fn lost(cause: impl ToString) -> Failure {
     Failure::Lost(cause.to_string())
 }

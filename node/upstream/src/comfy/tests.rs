@@ -88,20 +88,8 @@ impl Worker {
         self.begin_with(graph, Inputs::default())
     }
 
-    fn begin_with(&self, graph: &Value, mut inputs: Inputs) -> Attempt {
-        let request = Digest([1; 32]);
-        inputs.0.insert(request, json!({ "prompt": graph }).to_string().into());
-        let parameters = wire::Workflow { request: request.to_string(), ..Default::default() };
-        let work = Work {
-            work: 1,
-            token: None,
-            kind: Protocol::ComfyUi.kind().to_owned(),
-            parameters: parameters.encode_to_vec().into(),
-            inputs,
-            lora_paths: BTreeMap::new(),
-            checkpoint_steps: 0,
-            resume: None,
-        };
+    fn begin_with(&self, graph: &Value, inputs: Inputs) -> Attempt {
+        let work = work_of(graph, inputs);
         let ((sender, events), stop) = (mpsc::channel(ENGINE_EVENTS_MAX), CancellationToken::new());
         let (engine, stopped) = (self.engine.clone(), stop.clone());
         let task = tokio::spawn(async move { engine.attempt(work, sender, stopped).await });
@@ -116,6 +104,22 @@ impl Worker {
     async fn check_works(&self, color: u32) {
         self.until_ready().await;
         assert_eq!(colors(&self.run(&graphs::plain(color)).await.expect("a result")), [color]);
+    }
+}
+
+fn work_of(graph: &Value, mut inputs: Inputs) -> Work {
+    let request = Digest([1; 32]);
+    inputs.0.insert(request, json!({ "prompt": graph }).to_string().into());
+    let parameters = wire::Workflow { request: request.to_string(), ..Default::default() };
+    Work {
+        work: 1,
+        token: None,
+        kind: Protocol::ComfyUi.kind().to_owned(),
+        parameters: parameters.encode_to_vec().into(),
+        inputs,
+        lora_paths: BTreeMap::new(),
+        checkpoint_steps: 0,
+        resume: None,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Clients that upload a file, submit a workflow, and read its result.
+//! Clients that upload a file, by its name or by its content, submit a workflow, and read its result.
 
 use super::{REQUEST_MAX, Workflow, server};
 use crate::checkers::pools::{MISSING, POOL, Truth};
@@ -163,7 +163,11 @@ impl<'a> User<'a> {
         };
         let submit = async {
             let mut input = None;
-            if let Some(data) = self.workflow.input_file() {
+            if let Some(data) = self.workflow.input_file().filter(|_| number % 2 == 1) {
+                input = Some(
+                    self.overwrite(attempt, &data).await.ok_or_else(|| Status::unavailable(""))?,
+                );
+            } else if let Some(data) = self.workflow.input_file() {
                 let (file_name, tenant) = ("photo.png".to_owned(), tenant.clone());
                 let chunks = stream::iter([wire::InputChunk { data, file_name, tenant }]);
                 input = Some(client(attempt).put_input(chunks).await?.into_inner().name);
@@ -180,6 +184,24 @@ impl<'a> User<'a> {
         };
         let reply = timeout(REQUEST_MAX, submit).await;
         Ok(reply.unwrap_or_else(|_| Err(Status::deadline_exceeded("")))?.into_inner().log_index)
+    }
+
+    /// Uploads an older file through one node, and replaces it through the next. The workflow must get
+    /// the newer one.
+    async fn overwrite(&self, attempt: u64, content: &[u8]) -> Option<String> {
+        let (place, name) =
+            ((POOL, self.workflow.tenant().name()), format!("{}.png", self.workflow.number));
+        let endpoints = self.context.plan.shape.endpoints();
+        let machine = |turn: u64| 1 + (self.machine + turn) % endpoints;
+        let is_split = (attempt / endpoints).is_multiple_of(2);
+
+        let older = machine(attempt + 2 * u64::from(is_split));
+        self.caller.upload(older, place, (&name, b"an older file"), false).await?;
+        let given = self.caller.upload(machine(attempt), place, (&name, content), true).await?;
+        if given == name {
+            self.context.count("an upload replaces a name");
+        }
+        Some(given)
     }
 
     /// Returns the job from the newest state; `None` until that has reached `log_index`.

@@ -178,7 +178,9 @@ async fn steps_become_progress_and_previews() {
     writer.publish(EngineStep { stage: "node:1".to_owned(), preview, ..step(3) });
 
     let node = json!({ "node": "1", "display_node": "1", "prompt_id": id });
+    assert_eq!(client.event().await["data"]["nodes"]["1"]["state"], "running");
     assert_eq!(client.event().await, json!({ "type": "executing", "data": node }));
+    assert_eq!(client.event().await["data"]["nodes"]["1"]["value"], 3);
     let progress = json!({ "node": "1", "value": 3, "max": 8, "prompt_id": id });
     assert_eq!(client.event().await, json!({ "type": "progress", "data": progress }));
     let frame = client.message().await.expect("a preview").into_data();
@@ -281,6 +283,6 @@ async fn sockets_and_their_messages_are_limited() {
     let held = Vec::from_iter(std::iter::from_fn(enter));
     let server = door.listen().await;
     assert_eq!((held.len(), server.refusal(ME, &[]).await), (1_024, 503));
-    assert!(server.dial(ME, &[("authorization", "Bearer other")]).await.is_ok());
+    assert!(server.dial(ME, &[("x-forwarded-for", "10.0.0.7")]).await.is_ok());
     door.prompted(1).await;
 }

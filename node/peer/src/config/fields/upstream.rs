@@ -53,6 +53,15 @@ pub(super) const FIELDS: &[Field] = &[
         "A file with the upstream's API key. A change takes effect without a restart."
     ),
     text!(
+        "engine.comfy_org_key_file",
+        "a file, or nothing",
+        path,
+        path_text,
+        pool.comfy_org_key_file,
+        "A file with a comfy.org API key, which the node adds to every workflow for ComfyUI's paid\n\
+         API nodes. Every tenant of the pool can spend its credits."
+    ),
+    text!(
         "engine.upstream_dir",
         "a directory, or nothing",
         path,

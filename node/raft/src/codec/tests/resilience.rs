@@ -55,6 +55,13 @@ fn faults() -> Vec<(&'static str, Command)> {
     let join = |node| PoolChange::Register(worker(node, Some("studio")), Protocol::ComfyUi);
     let contents = |node: u8| PoolChange::ReportContents(NodeId(node.into()), Digest([node; 32]));
     let remove = RemoveNode { node: NodeId(6), author: Author::default() };
+    let mut name = atelier_state::file_names::NameFile::new(
+        "shop".into(),
+        "input/a.png".into(),
+        "new".into(),
+        3,
+    );
+    (name.replaces, name.tenant_bytes_max) = ("old".into(), 9);
     vec![
         ("defer", Command::Defer(fail, Cause::Storage)),
         ("report space", Command::ChangeCluster(space)),
@@ -65,6 +72,11 @@ fn faults() -> Vec<(&'static str, Command)> {
         ("report contents", Command::pools(contents(6))),
         ("leave", Command::RemoveNode(remove)),
         ("stop awaiting", Command::pools(PoolChange::StopAwaiting(NodeId(7)))),
+        ("name a file", Command::pools(PoolChange::NameFile(name))),
+        (
+            "add a pool",
+            Command::pools(PoolChange::Add("second".into(), Protocol::ComfyUi, Author::default())),
+        ),
     ]
 }
 

@@ -127,6 +127,7 @@ fn came_about(change: &PoolChange, after: &State) -> bool {
         PoolChange::StopAwaiting(node) => {
             after.pools.values().all(|pool| !pool.awaited.contains_key(node))
         }
+        PoolChange::NameFile(order) => after.file_names(&order.tenant).is_some(),
     }
 }
 

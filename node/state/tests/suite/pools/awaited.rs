@@ -52,6 +52,30 @@ fn a_worker_that_reported_only_its_catalog_is_replaced_by_one_with_that_catalog(
 }
 
 #[test]
+fn the_catalog_of_a_worker_stays_while_it_is_awaited() {
+    let mut rig = Rig::at_level(26);
+    let catalogs = |rig: &Rig| rig.state.pool("studio").expect("it stays").catalogs.len();
+    for step in ["join n4 serves=studio", "join n5 serves=studio", "catalog n5 large", "remove n5"]
+    {
+        rig.run(step);
+    }
+    rig.run("catalog n4 small");
+    assert_eq!(catalogs(&rig), 2);
+
+    rig.run("stop-awaiting n5");
+    assert_eq!(catalogs(&rig), 1);
+}
+
+#[test]
+fn the_first_comfyui_pool_is_marked_when_another_is_created() {
+    let mut rig = Rig::at_level(26);
+    ["studio", "another", "third"].iter().for_each(|pool| rig.run(&format!("add-pool {pool}")));
+
+    let first = rig.state.pools().filter(|(_, pool)| pool.is_first).map(|(name, _)| name);
+    assert_eq!(Vec::from_iter(first), ["studio"]);
+}
+
+#[test]
 fn when_the_wait_ends_one_more_trial_fails_the_job() {
     let mut rig = declined_after("remove n5", "large");
     rig.run("stop-awaiting n5");

@@ -10,7 +10,7 @@ export const errors: Record<string, string> = {
     "“{pool}”是 ComfyUI 池，只运行工作流；请用 `atelier workflow run` 或 POST /api/v1/workflows 提交",
   pool_needs_other_api:
     "“{pool}”是一个池，此 API 无法使用；请把它用作 /v1/images/generations 的 model，或 /api/v1/jobs 的 model_version",
-  pool_field_unsupported: "{field}：池“{pool}”无法应用该选项；请去掉它，或使用内置模型",
+  pool_field_unsupported: "{field}：该选项不会发送给池“{pool}”的服务器；请去掉它，或使用内置模型",
   pool_scale_out_of_range: "{field} {value}：应在 0 到 {max} 之间",
   pool_size_incomplete: "池要求同时指定 width 和 height，或都不指定以使用服务器的默认尺寸",
   job_still_running: "任务 {job} 在 {seconds} 秒内没有结束，仍在继续",
@@ -357,7 +357,8 @@ export const errors: Record<string, string> = {
   workflow_class_unknown:
     "节点 {node} 的类型为 {class}，而池“{pool}”的工作节点都没有它；请安装该自定义节点，或改用其他池",
   workflow_class_unsupported:
-    "节点 {node} 的类型为 {class}，其图片无法存储；请使用 SaveImage 或 PreviewImage",
+    "节点 {node} 的类是 {class}，0.3 版的节点或 worker 无法存储其图像；请全部升级，或使用 SaveImage",
+  workflow_file_not_found: "任务 {job} 没有文件 {index}；已成功的工作流的输出中列有其文件",
   workflow_input_not_found:
     "输入 {name} 已过期，或是为其他租户上传的；请重新上传该文件，并使用返回的名称",
   workflow_not_stored_in_time:

@@ -36,7 +36,7 @@ export const warnings: Record<string, string> = {
   upscale_stretches: "放大会把 {from} 拉伸为 {to}；使用倍数可保持宽高比",
   control_has_no_step: "ControlNet 不起作用：control_start 和 control_end 之间没有实际运行的步骤",
   workflow_credential_removed:
-    "已从 extra_data 中移除 {field}，以免它进入备份；需要它的节点将会失败",
+    "已从 extra_data 中移除 {field}，以免它进入备份；付费 API 节点需要在池的 worker 上设置 engine.comfy_org_key_file",
   workflow_option_ignored: "已忽略 {field}：工作流的模型、提示词和种子由其节点图决定",
   lora_repeated: "LoRA {name} 出现了多次，其权重会相加",
   model_replaced: "“{name}”不是此集群的图像模型，已使用内置模型；GET /v1/models 会列出可用名称",

@@ -4,13 +4,14 @@ use super::*;
 use crate::comfy::client::{Queued, parse_queue};
 use crate::comfy::events::{Progress, Signals};
 use crate::comfy::excerpt::excerpt;
-use crate::comfy::files::{self, ABANDONED_AFTER, Which};
-use crate::comfy::prompt::{Classes, Prompt, is_id, random_id, without_folder};
+use crate::comfy::fetch::is_foreign;
+use crate::comfy::files::{self, ABANDONED_AFTER, Which, Written};
+use crate::comfy::prompt::{Classes, Prompt, is_id, random_id};
 use crate::comfy::readiness::class_of;
-use crate::comfy::run::{FILE_BYTES_MAX, content_of};
 use crate::comfy::validation::judge;
 use crate::comfy::{catalog, history};
 use atelier_engine::port::Preview;
+use atelier_workflow::OutputFile;
 use atelier_workflow::json::Object;
 use futures_util::FutureExt;
 use image::{ImageFormat, RgbImage};
@@ -89,21 +90,21 @@ fn an_excerpt_has_no_directories_and_no_lists_of_files() {
 }
 
 #[test]
-fn a_prefix_stays_in_the_prompts_folder() {
+fn a_prefix_reaches_the_server_unchanged_and_only_the_worker_adds_a_paid_key() {
     let made = |prefix: &str| {
         let graph = json!({"9": {"class_type": "Save", "inputs": {"filename_prefix": prefix}}});
-        Prompt::new(graph.to_string().as_bytes(), "w", &BTreeSet::new())
+        Prompt::new(graph.to_string().as_bytes(), "w", &BTreeSet::new(), Some("paid".to_owned()))
     };
-    for (prefix, expected) in [("a/b", "a/b"), ("", "ComfyUI"), ("./", "ComfyUI")] {
+    for prefix in ["a/b", "", "./"] {
         let prompt = made(prefix).expect("a prompt");
         let body: Value = serde_json::from_slice(&prompt.body).expect("JSON");
-        let sent = body["prompt"]["9"]["inputs"]["filename_prefix"].as_str().expect("a prefix");
-        assert_eq!(sent, format!("atelier/{}/{expected}", prompt.id));
-        assert_eq!(without_folder(&sent.replace('/', "\\"), &prompt.id), expected);
+        let inputs = json!({"filename_prefix": prefix, "atelier_prompt": prompt.id});
+        assert_eq!(body["prompt"]["9"]["inputs"], inputs);
+        assert_eq!(body["extra_data"], json!({"api_key_comfy_org": "paid"}));
         assert!(is_id(&prompt.id) && body["prompt_id"] == prompt.id);
     }
     for prefix in ["../a", "a/../../b", r"..\a", "/tmp/a", r"\\host\a", r"C:\a", "wait..."] {
-        let error = made(prefix).expect_err("it is refused");
+        let error = made(prefix).err().expect("it is refused");
         assert!(error.is_final && error.to_string().starts_with("node 9 (Save): "), "{error}");
     }
 }
@@ -139,12 +140,12 @@ fn only_an_entry_without_errors_has_a_result() {
     let raised = r#"["execution_error", {"node_id": "2", "exception_type": "OSError",
         "exception_message": "no /a/b\n", "current_inputs": {"cfg": [NaN]}}]"#;
     let long = json!({"text": ["a".repeat(5 << 20)]}).to_string();
-    let many = json!({"images": vec![json!({"filename": "a.png"}); 65]}).to_string();
+    let many = json!({"images": vec![json!({"filename": "a.png"}); 1_025]}).to_string();
     for (status, message, output, expected) in [
         ("success", raised, file, "node 2 (Loader) failed: OSError: no …/b"),
         ("error", "", file, "the workflow failed"),
         ("success", "", &long, "save them as files"),
-        ("success", "", &many, "64 output files"),
+        ("success", "", &many, "1024 output files"),
     ] {
         let error = entry(status, message, output).manifest(&classes()).expect_err("no result");
         assert!(error.to_string().contains(expected), "{error}");
@@ -160,8 +161,14 @@ fn only_an_entry_without_errors_has_a_result() {
         assert_eq!(error.cause, cause, "{error}");
     }
     assert!(history::parse(b"{}").expect("JSON").is_none());
-    let error = content_of((StatusCode::OK, None), "a", FILE_BYTES_MAX - 1).expect_err("too large");
-    assert!(error.is_final && error.to_string().contains("512 MiB together"), "{error}");
+}
+
+#[test]
+fn an_image_with_the_graph_of_another_prompt_is_foreign() {
+    let png = |text: &str| [b"\x89PNG", text.as_bytes()].concat();
+    assert!(is_foreign(&png(r#"{"atelier_prompt": "other"}"#), "own"));
+    assert!(!is_foreign(&png(r#"{"atelier_prompt": "own"}"#), "own"));
+    assert!(!is_foreign(&png("no metadata"), "own"));
 }
 
 #[test]
@@ -202,7 +209,8 @@ fn equal_servers_have_equal_catalogs_in_their_own_order() {
 #[tokio::test]
 async fn only_a_prompts_own_events_are_signs_of_life_and_large_previews_are_shrunk() {
     let ((sender, mut events), signals) = (mpsc::channel(8), Signals::default());
-    let mut progress = Progress::new("id", &sender, &signals);
+    let last_nodes = BTreeSet::new();
+    let mut progress = Progress::new("id", &sender, &signals, &last_nodes);
     progress.take_text(br#"{"type": "monitor", "data": {"cpu": 1}}"#);
     progress.take_text(br#"{"type": "executing", "data": {"prompt_id": "other", "node": "1"}}"#);
     assert!(signals.alive.notified().now_or_never().is_none() && events.is_empty());
@@ -241,9 +249,37 @@ async fn only_workers_folders_are_deleted_and_no_link_is_followed() {
         opened.set_modified(SystemTime::now() - 2 * ABANDONED_AFTER).expect("it is changed");
     }
 
-    let names = vec![own, linked, "notes".to_owned(), "..".to_owned()];
-    files::delete(root, Which::Named(names)).await;
+    for name in [own, linked, "notes".to_owned(), "..".to_owned()] {
+        files::delete(root, Which::Own(name, Vec::new())).await;
+    }
     files::delete(root, Which::Abandoned).await;
     assert!(kept.iter().all(|path| path.join("file").exists()));
     assert_eq!(count_files(&root.join("output/atelier")), 2);
+}
+
+#[tokio::test]
+async fn only_a_listed_file_that_the_prompt_has_written_is_deleted() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let root = directory.path();
+    fs::create_dir_all(root.join("output/a")).expect("a folder");
+    symlink(root, root.join("output/link")).expect("a link");
+    let names =
+        ["gone.png", "a/new.png", "old.png", "longer.png", "../outside.png", "link/outside.png"];
+    for name in &names[1..] {
+        fs::write(root.join("output").join(name), if *name == "longer.png" { "12" } else { "1" })
+            .expect("a file");
+    }
+    let old = fs::File::open(root.join("output/old.png")).expect("it exists");
+    old.set_modified(SystemTime::now() - ABANDONED_AFTER).expect("it is changed");
+
+    let since = SystemTime::now() - Duration::from_secs(60);
+    let written = |name: &str| Written {
+        file: OutputFile::saved("9".into(), name.into(), None),
+        bytes: 1,
+        since,
+    };
+    files::delete(root, Which::Own(random_id(), names.map(written).into())).await;
+
+    let exists = names.map(|name| root.join("output").join(name).exists());
+    assert_eq!(exists, [false, false, true, true, true, true]);
 }

@@ -153,7 +153,7 @@ async fn polling_decides_without_a_socket_and_a_lost_response_cancels_the_prompt
 
     fault.send_replace(("/view", 404));
     let ended = worker.run(&graphs::plain(2)).await;
-    let error = check_error(ended, Cause::PresumedRequest, &["404", "test_00001_.png of node 9"]);
+    let error = check_error(ended, Cause::PresumedRequest, &["404", "test_00002_.png of node 9"]);
     assert!(matches!(error.error, EngineError::Crashed(_)) && worker.is_ready());
 
     server.set_hold(true);

@@ -1,10 +1,13 @@
 //! What a workflow gets from a server that works.
 
 use super::*;
-use atelier_engine::port::Preview;
+use crate::comfy::InMemory;
+use atelier_engine::port::{Delivery, Preview};
 use atelier_workflow::InputName;
+use atelier_workflow::packing::PackedFile;
+use futures_util::future::BoxFuture;
 use image::{ImageFormat, Rgba, RgbaImage};
-use std::io::Cursor;
+use std::io::{Cursor, Read};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_result_has_the_files_and_their_names_and_leaves_nothing_behind() {
@@ -25,8 +28,6 @@ async fn a_result_has_the_files_and_their_names_and_leaves_nothing_behind() {
     assert_eq!((&*video[0].media_type, video[0].data.len()), ("video/mp4", 1_000));
     let text = manifest(&worker.run(&graphs::text("NaN")).await.expect("a result"));
     assert_eq!(text.outputs.get("9"), Some(&json!({"text": ["NaN"]})));
-    let large = worker.run(&graphs::video((64 << 20) + 1)).await;
-    assert!(check_error(large, Cause::PresumedRequest, &["node 9", "64 MiB"]).is_final);
 
     let mut png = Cursor::new(Vec::new());
     let photo = RgbaImage::from_pixel(16, 16, Rgba([1, 2, 3, 0]));
@@ -37,18 +38,19 @@ async fn a_result_has_the_files_and_their_names_and_leaves_nothing_behind() {
     let mask = worker.begin_with(&graphs::masking(&name), inputs).ended().await;
     assert_eq!(colors(&mask.expect("a result")), [0xffffff]);
 
-    let folders = ["input/atelier", "output/atelier"].map(|it| server.directory().join(it));
+    let folders =
+        ["input/atelier", "output/a b&c", "output/video"].map(|it| server.directory().join(it));
     eventually("the files are deleted", || folders.iter().all(|it| count_files(it) == 0)).await;
     assert!(folders.iter().all(|it| it.is_dir()));
     assert_eq!(server.get("/history"), json!({}));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_saver_that_returns_no_file_causes_a_warning_and_keeps_its_folder() {
+async fn a_saver_that_returns_no_file_causes_a_warning() {
     let Some(server) = ComfyUi::start(Options::default()) else { return };
     let directory = server.directory().to_owned();
     let worker = Worker::ready(PoolSettings { directory, ..settings(&server) }).await;
-    // Like `VAESave`, node 8 has a prefix and lists no file. Node 9 fills the folder in its place.
+    // Like `VAESave`, node 8 has a prefix and lists no file.
     let mut graph = graphs::plain(1);
     graph["7"] = graphs::text("a")["1"].take();
     let inputs = json!({"source": ["7", 0], "filename_prefix": "vae/merged"});
@@ -56,11 +58,110 @@ async fn a_saver_that_returns_no_file_causes_a_warning_and_keeps_its_folder() {
     let warning = worker.run(&graph).await.expect("a result")[0].warnings.remove(0);
     assert_eq!(warning.code, "file_not_returned");
     assert!(warning.message.starts_with("node 8 (PreviewAny)"), "{warning:?}");
+}
+
+/// Returns the content of each file of a packed result, as the manifest and `tar` both find it.
+fn unpacked(outputs: &[Output]) -> Vec<Vec<u8>> {
+    let parts = &outputs[..outputs.len() - 1];
+    let cut = |file: &PackedFile| {
+        let pieces = file.pieces(0..file.bytes).into_iter();
+        let content =
+            Vec::from_iter(pieces.map(|(part, range)| parts[part].data.slice(range))).concat();
+        assert_eq!(blake3::hash(&content).to_string(), file.digest);
+        content
+    };
+    let files = Vec::from_iter(manifest(outputs).packed.iter().map(cut));
+
+    let whole = Vec::from_iter(parts.iter().map(|part| part.data.clone())).concat();
+    let mut archive = tar::Archive::new(&whole[..]);
+    let entries = archive.entries().expect("a tar file").map(|entry| {
+        let mut content = Vec::new();
+        entry.expect("an entry").read_to_end(&mut content).expect("its content");
+        content
+    });
+    assert!(Vec::from_iter(entries) == files);
+    files
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn many_files_and_large_ones_are_packed_and_surplus_previews_are_dropped() {
+    let Some(server) = ComfyUi::start(Options::default()) else { return };
+    let directory = server.directory().to_owned();
+    let worker = Worker::ready(PoolSettings { directory, ..settings(&server) }).await;
+
+    let frames = unpacked(&worker.run(&graphs::batch(7, 81)).await.expect("a result"));
+    assert!(frames.len() == 81 && frames.iter().all(|it| it.starts_with(b"\x89PNG")));
+
+    let video = worker.run(&graphs::video(70 << 20)).await.expect("a result");
+    assert_eq!((video.len(), &*manifest(&video).packed[0].media_type), (4, "video/mp4"));
+    assert_eq!(unpacked(&video)[0].len(), 70 << 20);
+
+    let mut previewing = graphs::previewing(1);
+    previewing["1"]["inputs"]["batch_size"] = 300.into();
+    let previews = worker.run(&previewing).await.expect("a result");
+    assert_eq!(unpacked(&previews).len(), 256);
+    assert_eq!(previews.last().expect("a manifest").warnings[0].code, "previews_dropped");
+}
+
+/// Takes a result, which never reaches the log.
+struct Uncommitted(InMemory);
+
+impl Delivery for Uncommitted {
+    fn label(&self, file: Output) -> BoxFuture<'_, Output> {
+        self.0.label(file)
+    }
+
+    fn store(&self, output: Output) -> BoxFuture<'_, Result<(), WorkError>> {
+        self.0.store(output)
+    }
+
+    fn is_committed(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn what_the_cluster_does_not_have_stays_on_the_server() {
+    let Some(server) = ComfyUi::start(Options::default()) else { return };
+    let directory = server.directory().to_owned();
+    let worker = Worker::ready(PoolSettings { directory, ..settings(&server) }).await;
+
+    let too_large = worker.run(&graphs::video((1 << 30) + 1)).await;
+    assert!(check_error(too_large, Cause::PresumedRequest, &["node 9", "1024 MiB"]).is_final);
+    let (work, events) = (work_of(&graphs::video(1_000), Inputs::default()), mpsc::channel(1).0);
+    let delivery = Arc::new(Uncommitted(InMemory::default()));
+    worker
+        .engine
+        .deliver(work, events, CancellationToken::new(), delivery)
+        .await
+        .expect("a result");
 
     // An attempt begins only after the clean-up of the one before it.
-    assert!(worker.run(&graphs::plain(2)).await.expect("a result")[0].warnings.is_empty());
-    let folder = warning.message.split(' ').find(|word| word.starts_with("output/"));
-    assert_eq!(count_files(&server.directory().join(folder.expect("it is named"))), 1);
+    worker.check_works(2).await;
+    assert_eq!(count_files(&server.directory().join("output/video")), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn images_that_are_sent_over_the_socket_or_saved_without_a_folder_are_results() {
+    let Some(server) = ComfyUi::start(Options::default()) else { return };
+    let worker = Worker::ready(settings(&server)).await;
+
+    let savers = [("SaveImageWebsocket", None), ("TestSendWithMarker", Some(12_345))];
+    for (class, marker) in savers {
+        // The sampler's previews are no results.
+        let mut graph = graphs::sleeping(5, 0.0, 2);
+        graph["9"] = json!({"class_type": class, "inputs": {"images": ["2", 0]}});
+        let outputs = worker.run(&graph).await.expect("a result");
+
+        assert_eq!(colors(&outputs), [5], "{class}");
+        let frame = manifest(&outputs).files[0].frame.expect("it was sent");
+        assert_eq!((frame.header, frame.marker), ([0, 0, 0, 1, 0, 0, 0, 2], marker));
+    }
+
+    let mut graph = graphs::plain(6);
+    graph["9"]["class_type"] = "TestSaveWithoutFolders".into();
+    graph["9"]["inputs"]["filename_prefix"] = "order".into();
+    assert_eq!(colors(&worker.run(&graph).await.expect("a result")), [6]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

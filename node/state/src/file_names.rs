@@ -1,0 +1,127 @@
+//! The names of the files that each tenant has uploaded for its workflows, from feature level 26 on.
+//!
+//! A name keeps its file stored. Beyond a tenant's limit, the least recently used name expires: it
+//! loses its file, and stays known, so that it does not come to mean a server's own file of that name.
+
+use crate::job::Digest;
+use crate::mutants::FeatureBug;
+use crate::reply::LogIndex;
+use crate::state::State;
+use imbl::OrdMap;
+use std::sync::Arc;
+
+/// Names of one tenant, expired ones too; at the limit its least recently used one is dropped.
+pub const TENANT_NAMES_MAX: usize = 4_096;
+/// Names of all tenants; at the limit the tenant that has most loses one.
+pub(crate) const NAMES_MAX: usize = 16 * TENANT_NAMES_MAX;
+
+/// The files of one tenant, by name.
+pub type FileNames = OrdMap<Arc<str>, NamedFile>;
+
+/// What a name stands for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NamedFile {
+    /// The name by which a job refers to the file, which begins with its digest; empty once expired.
+    pub input: String,
+    /// The size of the file; 0 once expired.
+    pub bytes: u64,
+    /// The last entry that has set or renewed the name.
+    pub used: LogIndex,
+}
+
+/// Gives a file a name, or renews that name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NameFile {
+    /// Whose name it is.
+    pub tenant: String,
+    /// Such as `input/faces/a.png`.
+    pub name: String,
+    /// As in [`NamedFile`].
+    pub input: String,
+    /// The size of the file.
+    pub bytes: u64,
+    /// The input that may lose the name. Any other keeps it, so a late repeat undoes no newer upload.
+    pub replaces: String,
+    /// The size of the tenant's named files above which some expire.
+    pub tenant_bytes_max: u64,
+}
+
+impl NameFile {
+    /// Creates an order that replaces no file, and lets no name expire.
+    pub fn new(tenant: String, name: String, input: String, bytes: u64) -> NameFile {
+        NameFile { tenant, name, input, bytes, replaces: String::new(), tenant_bytes_max: u64::MAX }
+    }
+}
+
+impl NamedFile {
+    /// Returns the digest of the file; `None` once the name has expired.
+    pub fn digest(&self) -> Option<Digest> {
+        self.input.split('-').next()?.parse().ok()
+    }
+}
+
+impl State {
+    /// Returns the names of a tenant's files.
+    pub fn file_names(&self, tenant: &str) -> Option<&FileNames> {
+        self.file_names.get(tenant)
+    }
+
+    /// Walks the digests of all named files.
+    pub fn named_digests(&self) -> impl Iterator<Item = Digest> + '_ {
+        self.file_names.values().flat_map(FileNames::values).filter_map(NamedFile::digest)
+    }
+
+    pub(crate) fn file_names_count(&self) -> usize {
+        self.file_names.values().map(FileNames::len).sum()
+    }
+
+    pub(crate) fn name_file(&mut self, index: LogIndex, order: &NameFile) {
+        let names = self.file_names.entry(order.tenant.as_str().into()).or_default();
+        let current = names.get(order.name.as_str()).map_or("", |file| &file.input);
+        let may_replace = current == order.replaces && !FeatureBug::OverwriteIgnored.is_on();
+        if !(current.is_empty() || current == order.input || may_replace) {
+            return;
+        }
+
+        let file = NamedFile { input: order.input.clone(), bytes: order.bytes, used: index };
+        names.insert(order.name.as_str().into(), file);
+        expire_beyond(names, order);
+
+        let is_tenant_full = names.len() > TENANT_NAMES_MAX;
+        if is_tenant_full || self.file_names_count() > NAMES_MAX {
+            let largest = self.file_names.iter().max_by_key(|(_, names)| names.len());
+            let tenant = Arc::clone(largest.expect("a name was just added").0);
+            self.drop_oldest_name(&tenant);
+        }
+    }
+
+    fn drop_oldest_name(&mut self, tenant: &Arc<str>) {
+        let names = &mut self.file_names[tenant];
+        let oldest = names.iter().min_by_key(|(_, file)| file.used).expect("it has a name");
+        names.remove(&Arc::clone(oldest.0));
+        if names.is_empty() {
+            self.file_names.remove(tenant);
+        }
+    }
+}
+
+/// Lets the least recently used names expire until the tenant is within its limit, but never the new one.
+fn expire_beyond(names: &mut FileNames, order: &NameFile) {
+    let mut bytes: u64 = names.values().map(|file| file.bytes).sum();
+    if bytes <= order.tenant_bytes_max {
+        return;
+    }
+
+    let others = names.iter().filter(|(name, file)| ***name != *order.name && file.bytes > 0);
+    let mut others = Vec::from_iter(others.map(|(name, file)| (file.used, Arc::clone(name))));
+    others.sort();
+    for (used, name) in others {
+        if bytes <= order.tenant_bytes_max {
+            break;
+        }
+        bytes -= names[&name].bytes;
+        names.insert(name, NamedFile { used, ..NamedFile::default() });
+    }
+}
