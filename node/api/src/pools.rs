@@ -40,6 +40,7 @@ pub struct Pools {
     pub(crate) catalogs: Arc<PoolCatalogs>,
     authenticator: Authenticator,
     clock: Arc<dyn Clock>,
+    renamed: names::Renamed,
 }
 
 impl Pools {
@@ -64,6 +65,7 @@ impl Pools {
             catalogs: catalogs.clone(),
             authenticator: common.parts.authenticator.clone(),
             clock: common.parts.clock.clone(),
+            renamed: Default::default(),
         })
     }
 

@@ -35,9 +35,9 @@ pub struct Manifest {
     /// The files of a packed result, whose `files` are the parts. In `outputs` each is `{"packed": INDEX}`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub packed: Vec<PackedFile>,
-    /// How many previews were left out. It is not stored.
+    /// The previews that were left out. They are not stored.
     #[serde(skip)]
-    pub dropped_previews: usize,
+    pub dropped_previews: Vec<OutputFile>,
 }
 
 /// A file that a node has written. Its texts come from a worker, and are not safe as paths.
@@ -74,7 +74,7 @@ impl Manifest {
     /// # Errors
     /// They name too many files.
     pub fn of(mut outputs: Object<Value>) -> Result<Manifest, WorkflowError> {
-        let (mut files, mut dropped_previews) = (Vec::<OutputFile>::new(), 0);
+        let (mut files, mut dropped_previews) = (Vec::<OutputFile>::new(), Vec::new());
         for saved in [true, false] {
             for (node, output) in &mut outputs.0 {
                 for list in lists(output) {
@@ -83,7 +83,7 @@ impl Manifest {
                         let file = OutputFile::of(node, entry).filter(|it| it.is_saved() == saved);
                         let Some(file) = file else { return true };
                         if !saved && files.len() >= WITH_PREVIEWS_MAX {
-                            dropped_previews += 1;
+                            dropped_previews.push(file);
                             return false;
                         }
                         entry.retain(|key, _| !PLACE.contains(&key.as_str()));

@@ -163,6 +163,7 @@ fn only_models_and_the_inputs_of_built_in_nodes_are_judged() {
     assert_eq!(errors("nodes", right), "");
     let wrong = json!({ "model": "b.safetensors", "sampler": "other", "steps": 10 });
     assert_eq!(errors("nodes", wrong.clone()), "image model sampler steps");
+    assert_eq!(errors("comfy_extras.any", wrong.clone()), "image model steps");
     assert_eq!(errors("custom_nodes.any", wrong), "model");
 }
 

@@ -1,8 +1,10 @@
 //! Finds the errors in a graph for which ComfyUI would refuse it, from the descriptions of its classes.
 //!
 //! A custom node may replace the checks of its inputs, which its description does not show. So of
-//! such a node, only the names of models are checked. Whatever is not found here, a server finds later.
+//! such a node, only the names of models are checked. Some built-in extras do that for their choices.
+//! Whatever is not found here, a server finds later.
 
+use crate::error::excerpt;
 use crate::graph::{Node, is_model_file};
 use crate::request::Request;
 use serde_json::{Map, Value, json};
@@ -12,6 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 const LISTED_MAX: usize = 64;
 /// The type of the error for a value that is not among an input's choices.
 const NOT_IN_LIST: &str = "value_not_in_list";
+
+/// The type and the message of an input's error.
+type Problem = (&'static str, String);
 
 /// What ComfyUI's `POST /prompt` would say about a graph.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -97,17 +102,21 @@ fn errors_of(node: &Node, class: &Value) -> Vec<Value> {
     let mut errors = Vec::new();
     for group in ["required", "optional"] {
         for (name, input) in class["input"][group].as_object().into_iter().flatten() {
-            let value = node.inputs.get(name).and_then(|it| serde_json::from_str(it.get()).ok());
+            let value: Option<Value> =
+                node.inputs.get(name).and_then(|it| serde_json::from_str(it.get()).ok());
             // The inputs of these types have other names in a graph.
             let is_dynamic = input[0].as_str().is_some_and(|kind| kind.starts_with("COMFY_"));
             let problem = match &value {
-                Some(value) => problem_of(value, input, is_built_in),
+                Some(value) if is_choice(input) => missing_choice(name, value, input, module),
+                Some(value) => out_of_range(value, input).filter(|_| is_built_in),
                 None if group == "required" && is_built_in && !is_dynamic => {
                     Some(("required_input_missing", "Required input is missing".to_owned()))
                 }
                 None => None,
             };
             errors.extend(problem.map(|(kind, message)| {
+                let value =
+                    value.map(|it| it.as_str().map_or(it.clone(), |text| excerpt(text).into()));
                 let details = format!("{name} of node {}: {message}", node.id);
                 error(
                     kind,
@@ -121,21 +130,25 @@ fn errors_of(node: &Node, class: &Value) -> Vec<Value> {
     errors
 }
 
-/// Returns the type and the message of a value's error. An input is `[TYPE or CHOICES, OPTIONS]`.
-fn problem_of(value: &Value, input: &Value, is_built_in: bool) -> Option<(&'static str, String)> {
-    let options = &input[1];
-    if let Some(choices) = input[0].as_array().or(options["options"].as_array()) {
-        let text = value.as_str()?;
-        // Other lists of files may hold uploads, and a node with no choices computes them.
-        let is_fixed = is_built_in && !choices.is_empty() && !text.contains('.');
-        let is_plain = input[0].is_array() || input[0] == "COMBO";
-        let is_missing = is_plain && (is_model_file(text) || is_fixed) && !choices.contains(value);
-        let message = || format!("no server of the pool has {}", crate::error::excerpt(text));
-        return is_missing.then(|| (NOT_IN_LIST, message()));
-    }
+/// An input is `[TYPE, OPTIONS]`, or `[CHOICES, OPTIONS]`.
+fn is_choice(input: &Value) -> bool {
+    input[0].is_array() || input[0] == "COMBO"
+}
 
+fn missing_choice(name: &str, value: &Value, input: &Value, module: &str) -> Option<Problem> {
+    let (choices, text) =
+        (input[0].as_array().or(input[1]["options"].as_array())?, value.as_str()?);
+    // A node without choices may compute them. Other lists of files may hold uploads.
+    let is_model = is_model_file(text) && (!choices.is_empty() || name.ends_with("_name"));
+    let is_fixed = module == "nodes" && !choices.is_empty() && !text.contains('.');
+
+    let is_missing = (is_model || is_fixed) && !choices.contains(value);
+    is_missing.then(|| (NOT_IN_LIST, format!("no server of the pool has {}", excerpt(text))))
+}
+
+fn out_of_range(value: &Value, input: &Value) -> Option<Problem> {
     // ComfyUI converts a number to the input's type first.
-    let number = value.as_f64().filter(|_| is_built_in)?;
+    let (number, options) = (value.as_f64()?, &input[1]);
     let number = if input[0] == "INT" { number.trunc() } else { number };
     let (min, max) = (&options["min"], &options["max"]);
     if min.as_f64().is_some_and(|min| number < min) {

@@ -5,7 +5,7 @@ use super::{Comfy, prompt_id};
 use crate::messages::comfy as text;
 use crate::pools::file_path::place_of_result;
 use atelier_engine::pool::workflow_of;
-use atelier_state::{CancelCause, Digest, Job, JobId, LogIndex, Phase};
+use atelier_state::{CancelCause, Digest, Job, JobId, LogIndex, Phase, features};
 use atelier_workflow::json::{Object, raw};
 use serde_json::value::RawValue;
 use std::sync::Arc;
@@ -80,8 +80,8 @@ pub enum Outcome {
 #[derive(Default)]
 pub(super) struct Entries {
     requests: Cache<Digest, Arc<StoredRequest>, CACHE_BYTES_MAX>,
-    /// A job id can be reused, so the key has the index of acceptance too.
-    outputs: Cache<(JobId, LogIndex), Arc<Object>, CACHE_BYTES_MAX>,
+    /// A job id can be reused, so the key has the index of acceptance too, and the kind of names.
+    outputs: Cache<(JobId, LogIndex, bool), Arc<Object>, CACHE_BYTES_MAX>,
 }
 
 impl Prompt {
@@ -135,13 +135,22 @@ impl Comfy {
     }
 
     async fn outputs_of(&self, job: &Job) -> Result<Arc<Object>, Status> {
-        let (cache, key) = (&self.entries.outputs, (job.id(), job.accepted));
+        // A node of release 0.3 finds a file only by its own kind of name.
+        let keeps_names = self.replica.state().features() >= features::RESILIENCE;
+        let (cache, key) = (&self.entries.outputs, (job.id(), job.accepted, keeps_names));
         if let Some(outputs) = cache.get(&key) {
             return Ok(outputs);
         }
         let (manifest, job) = (self.results.manifest_of(job).await?, job.clone());
         let render = move || {
-            let outputs = manifest.outputs_at(|index, file| place_of_result(&job, index, file));
+            let outputs = manifest.outputs_at(|index, file| {
+                let [name, subfolder] = place_of_result(&job, index, file);
+                let extension = name.rsplit('.').next().unwrap_or_default();
+                match keeps_names {
+                    true => [name, subfolder],
+                    false => [format!("{}-{index}.{extension}", job.id()), String::new()],
+                }
+            });
             Ok(Object::from_iter(outputs.0.into_iter().map(|(node, it)| (node, raw(&it)))))
         };
         let outputs = Arc::new(self.requests.beside(render).await?);

@@ -128,6 +128,8 @@ struct Followed {
 struct Ending {
     ended: Ended,
     files: VecDeque<(String, Frame, ResultFile)>,
+    /// The response budget of the file that is being sent.
+    room: Option<Share>,
 }
 
 struct Attempt {
@@ -210,7 +212,7 @@ impl Comfy {
                 Some((file.node.clone(), file.frame?, ResultFile::of_job(job, &manifest, at)?))
             }));
         }
-        Ok(Ending { ended, files })
+        Ok(Ending { ended, files, room: None })
     }
 }
 
@@ -256,6 +258,9 @@ impl Follower {
             return Ok(PromptEvent::Ended(Box::new(ending.ended)));
         };
         let (comfy, context) = (&self.comfy, &self.context);
+        drop(ending.room.take());
+        ending.room =
+            Some(comfy.patiently(context, || comfy.requests.room_for(file.memory_bytes())).await?);
         let content = comfy.patiently(context, || comfy.results.read_whole(context, &file)).await?;
         let event = PromptEvent::Sent(ending.ended.prompt.id.clone(), node, frame, content);
         self.ending = Some(ending);

@@ -18,6 +18,9 @@ crate::message_catalog! {
     pub(crate) comfy_file_not_found(name) =
         "no file is called \"{name}\"; use a name from /history or /upload/image. Files are \
          deleted with their job";
+    pub(crate) upload_name_ignored(original, name) =
+        "the workflow names \"{original}\", but that upload is called {name}; put the name that \
+         /upload/image returns into the workflow";
     pub(crate) upload_expired(name) =
         "the upload \"{name}\" has made room for the tenant's newer ones; upload it again. An admin \
          can raise uploads.tenant_mb_max";

@@ -6,6 +6,7 @@
 use super::Pools;
 use super::file_path::{FilePath, counter_of, place_of_result};
 use crate::RequestContext;
+use crate::comfy::cache::Cache;
 use crate::messages::comfy as text;
 use crate::results::ResultFile;
 use atelier_engine::pool::workflow_of;
@@ -17,13 +18,28 @@ use atelier_state::{Command, Job, State, features};
 use atelier_workflow::{INPUT_FILES_MAX, InputName, Request, is_model_file};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::time::Duration;
 use tonic::{Code, Status};
 
-/// Inputs that never name a file that is read.
-const TEXT_INPUTS: [&str; 3] = ["filename_prefix", "text", "prompt"];
+/// Parts of the names of inputs that hold text, and never a file that is read.
+const TEXT_WORDS: [&str; 7] = ["text", "prompt", "string", "value", "caption", "prefix", "suffix"];
+/// Inputs that name a file even without an extension.
+const FILE_INPUTS: [&str; 4] = ["image", "mask", "audio", "video"];
+/// How long an upload's own name is refused below feature level 26.
+const RENAMED_MAX: Duration = Duration::from_secs(600);
 
 /// The stored name of each file that a graph names otherwise.
 pub(super) type Resolved = BTreeMap<String, String>;
+/// Below feature level 26: the given name and the time of this node's uploads, by tenant and own name.
+pub(super) type Renamed = Cache<(String, String), (String, Duration), { 1024 * 1024 }>;
+
+/// A string input that may name an upload or a result.
+pub(super) struct FileInput {
+    pub(super) node: String,
+    pub(super) input: String,
+    pub(super) text: String,
+    path: FilePath,
+}
 
 impl Pools {
     /// Stores an upload for the caller's tenant. Returns its path, which has a number if it may not
@@ -39,14 +55,20 @@ impl Pools {
         let input = self.inputs.put_input(context, "", &wanted.name, content).await?;
         self.replica.know_the_newest(context.deadline).await?;
         if self.replica.state().features() < features::RESILIENCE {
+            let bytes = 2 * (tenant.len() + wanted.name.len()) + input.name.len();
+            self.renamed.insert(
+                (tenant.into(), wanted.name),
+                (input.name.clone(), self.clock.now()),
+                bytes,
+            );
             return Ok(FilePath { kind: "input", subfolder: String::new(), name: input.name });
         }
 
         let is_own = |file: &NamedFile| file.input == input.name;
+        let may_take = |file: &NamedFile| overwrite || file.input.is_empty() || is_own(file);
         loop {
             let state = self.replica.state();
-            let is_free =
-                |path: &FilePath| overwrite || named(&state, tenant, path).is_none_or(is_own);
+            let is_free = |path: &FilePath| named(&state, tenant, path).is_none_or(may_take);
             let mut paths = [wanted.clone()].into_iter().chain((1..).map(|it| wanted.numbered(it)));
             let path = paths.find(is_free).expect("a tenant has a bounded number of names");
 
@@ -71,9 +93,8 @@ impl Pools {
         job: &wire::SubmitRequest,
         request: &Request,
     ) -> Result<Resolved, Status> {
-        let strings = request.graph.nodes().iter().flat_map(|node| node.strings());
-        let paths = strings.filter_map(|(input, text)| Some((path_in(input, &text)?, text)));
-        let paths = BTreeMap::from_iter(paths.map(|(path, text)| (text, path)));
+        let paths =
+            BTreeMap::from_iter(file_inputs(request).into_iter().map(|it| (it.text, it.path)));
         if paths.is_empty() {
             return Ok(Resolved::new());
         }
@@ -88,6 +109,7 @@ impl Pools {
             return Ok(first.resolved.iter().cloned().filter_map(input).collect());
         }
 
+        let given = request.graph.input_files();
         let mut resolved = Resolved::new();
         for (text, path) in paths {
             // The graph is refused for having too many.
@@ -96,6 +118,12 @@ impl Pools {
             }
             if let Some(input) = self.resolve(context, &state, &job.tenant, &path).await? {
                 resolved.insert(text, input);
+            } else if let Some((name, at)) = self.renamed.get(&(job.tenant.clone(), path.name))
+                && self.clock.now().saturating_sub(at) < RENAMED_MAX
+                && !given.iter().any(|it| it.to_string() == name)
+            {
+                // A server would load its own older file of that name, and succeed.
+                return Err(text::upload_name_ignored(text, name).status(Code::InvalidArgument));
             }
         }
         Ok(resolved)
@@ -172,12 +200,30 @@ pub(crate) fn named<'a>(state: &'a State, tenant: &str, path: &FilePath) -> Opti
     state.file_names(tenant)?.get(path.key().as_str())
 }
 
-/// Returns the path in a string input, if that may name an upload or a result.
-pub(super) fn path_in(input: &str, text: &str) -> Option<FilePath> {
-    // A text without an extension, such as `image`, may also be the value of an option.
-    let is_file = (text.contains('.') || input == "image") && !is_model_file(text);
-    let is_other = TEXT_INPUTS.contains(&input) || InputName::parse(text).is_some();
-    (is_file && !is_other).then(|| FilePath::parse(text, "input"))?
+/// Lists the inputs that may name a file. It needs no catalog, so that a retry finds the same ones.
+pub(super) fn file_inputs(request: &Request) -> Vec<FileInput> {
+    let (last_nodes, mut found) = (request.graph.last_nodes(), Vec::new());
+    for node in request.graph.nodes() {
+        for (input, text) in node.strings() {
+            let is_text =
+                TEXT_WORDS.iter().any(|word| input.contains(word)) && !input.contains("texture");
+            let is_model = input.ends_with("_name") && is_model_file(&text);
+            let is_saved_as = last_nodes.contains(&node.id) && input.ends_with("name");
+            let is_file = text.contains('.') || FILE_INPUTS.contains(&input);
+            if !is_file || is_text || is_model || is_saved_as || InputName::parse(&text).is_some() {
+                continue;
+            }
+            if let Some(path) = FilePath::parse(&text, "input") {
+                found.push(FileInput {
+                    node: node.id.clone(),
+                    input: input.to_owned(),
+                    text,
+                    path,
+                });
+            }
+        }
+    }
+    found
 }
 
 /// Returns the job that a request repeats.

@@ -4,7 +4,7 @@
 //! state and never proposed: if its first job were purged meanwhile, it would be accepted as a new
 //! job whose inputs nobody has checked.
 
-use super::names::{Resolved, first_workflow, path_in};
+use super::names::{Resolved, file_inputs, first_workflow};
 use super::{Pools, admitting_pool, default_pool};
 use crate::admission::Admitted;
 use crate::convert::{self, NewJob};
@@ -18,6 +18,7 @@ use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
 use atelier_state::lists::PhaseKind;
 use atelier_state::{Digest, Refusal, Reply, State, Submit, features};
+use atelier_workflow::json::raw;
 use atelier_workflow::{INPUT_FILES_MAX, InputName, Request, WorkflowError};
 use bytes::Bytes;
 use prost::Message;
@@ -209,9 +210,13 @@ impl Workflow {
         resolved: &Resolved,
         has_models: bool,
     ) -> Result<Workflow, WorkflowError> {
-        request
-            .graph
-            .replace_strings(|input, text| path_in(input, text).and(resolved.get(text).cloned()));
+        for place in file_inputs(&request) {
+            if let Some(name) = resolved.get(&place.text) {
+                let inputs = request.graph.inputs_mut(&place.node).expect("it is a node");
+                inputs.insert(&place.input, raw(name));
+            }
+        }
+
         let (nodes, inputs) = (request.graph.nodes(), request.graph.input_files());
         if inputs.len() > INPUT_FILES_MAX {
             return Err(WorkflowError::TooLarge { what: "input files", limit: INPUT_FILES_MAX });

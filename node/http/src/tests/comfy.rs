@@ -453,7 +453,7 @@ async fn a_name_means_only_its_own_tenants_upload_and_is_refused_once_that_has_e
     door.change_settings(vec![SettingChange { key, value }]);
     door.send(by(ADA, upload("/upload/image", "logo.svg", &[1; 300_000]))).await;
     let mut body = prompt(1);
-    body["prompt"]["1"]["inputs"] = json!({ "image": "logo.svg", "text": "logo.svg" });
+    body["prompt"]["1"]["inputs"] = json!({ "image": "logo.svg", "text_g": "logo.svg" });
 
     for (key, is_replaced) in [(ADA, true), (BOB, false)] {
         let (id, job) = door.accepted(by(key, post("/prompt", &body))).await;
@@ -461,7 +461,7 @@ async fn a_name_means_only_its_own_tenants_upload_and_is_refused_once_that_has_e
         let entry = door.send(by(key, get(&format!("/history/{id}")))).await.json();
         let inputs = &entry[&id]["prompt"][2]["1"]["inputs"];
         assert_eq!(
-            (inputs["image"] != "logo.svg", &inputs["text"]),
+            (inputs["image"] != "logo.svg", &inputs["text_g"]),
             (is_replaced, &json!("logo.svg"))
         );
     }
@@ -470,6 +470,9 @@ async fn a_name_means_only_its_own_tenants_upload_and_is_refused_once_that_has_e
     let told = door.send(by(ADA, post("/prompt", &body))).await;
     assert_eq!(refusal(&told).0, 404);
     assert!(text(&told.json()["error"]["message"]).contains("upload it again"));
+
+    door.send(by(ADA, upload("/upload/image", "logo.svg", &[1; 300_000]))).await;
+    door.accepted(by(ADA, post("/prompt", &body))).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,6 +2,7 @@
 
 use super::compute;
 use super::history::{self, Entry};
+use super::prompt::FOLDER;
 use crate::health::{CHECK_TIMEOUT, authorization, check_key};
 use crate::server::Server;
 use crate::transport::{Unavailable, metered_body, unless_stalled};
@@ -118,6 +119,20 @@ impl<'a> Client<'a> {
         let silence_max = SLOW_TIMEOUT + time_at_floor(length.min(BUFFERED_BYTES_MAX));
         let response = unless_stalled(&progress, silence_max, self.server.transport.send(request));
         Ok(response.await??.status())
+    }
+
+    /// Returns whether this server is the first that has claimed its output directory. An upload gets
+    /// another name if other contents have its own.
+    pub(super) async fn owns_output_directory(&self) -> bool {
+        const NAME: &str = "first-server.txt";
+        let host = tokio::fs::read_to_string("/proc/sys/kernel/hostname").await.unwrap_or_default();
+        let claim = blake3::hash(format!("{host}{}", self.server.settings.url).as_bytes());
+        let form = Form::new().text("type", "output").text("subfolder", FOLDER);
+        let form = form.part("image", Part::text(claim.to_string()).file_name(NAME));
+
+        let request = self.server.transport.post_to("/upload/image", &self.headers).multipart(form);
+        let Ok((_, reply)) = self.fetch(request, CHECK_TIMEOUT).await else { return false };
+        serde_json::from_slice::<serde_json::Value>(&reply).is_ok_and(|reply| reply["name"] == NAME)
     }
 
     /// Asks for a file, and returns once its headers have arrived.

@@ -50,8 +50,8 @@ pub(super) struct Fetch<'a> {
 pub(super) struct Fetched {
     pub(super) outputs: Vec<Output>,
     pub(super) written: Vec<Written>,
-    /// Whether an image of a small result names another prompt. Two servers that share a directory
-    /// can choose the same name at the same time.
+    /// Whether an image of a small result names another prompt. That can happen in a shared directory
+    /// if its prefix is a link, and so has no suffix.
     pub(super) has_foreign_file: bool,
 }
 
@@ -80,12 +80,14 @@ impl<'a> Fetch<'a> {
     ) -> Result<Fetched, Failure> {
         let (files, contents): (Vec<_>, Vec<_>) = sent.into_iter().unzip();
         manifest.add_sent(files).map_err(refused)?;
-        self.warnings.extend(previews_dropped(manifest.dropped_previews));
+        self.warnings.extend(previews_dropped(manifest.dropped_previews.len()));
         let sources = self.measure(&manifest.files, contents).await?;
 
         let since = self.prompt.made;
         let on_disk = sources.iter().filter(|it| it.content.is_none());
-        let written = on_disk.map(|it| Written { file: it.file.clone(), bytes: it.bytes, since });
+        let on_disk = on_disk.map(|it| (it.file.clone(), Some(it.bytes)));
+        let dropped = manifest.dropped_previews.drain(..).map(|file| (file, None));
+        let written = on_disk.chain(dropped).map(|(file, bytes)| Written { file, bytes, since });
         let written = written.collect();
 
         let mut contents = Vec::new();
@@ -101,6 +103,11 @@ impl<'a> Fetch<'a> {
             for source in &sources {
                 contents.push(self.read(source).await?);
             }
+        }
+
+        let packed = manifest.packed.iter_mut().map(|it| &mut it.file);
+        for file in manifest.files.iter_mut().chain(packed) {
+            file.filename = file.filename.replace(&self.prompt.suffix, "");
         }
 
         let has_foreign_file = contents.iter().any(|it| is_foreign(it, &self.prompt.id));

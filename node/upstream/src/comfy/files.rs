@@ -32,8 +32,8 @@ pub(super) enum Which {
 /// A file that a prompt has listed. A node may also list an older file, which is not ours to delete.
 pub(super) struct Written {
     pub(super) file: OutputFile,
-    /// As it was fetched.
-    pub(super) bytes: u64,
+    /// Its size, if it was fetched.
+    pub(super) bytes: Option<u64>,
     /// When its prompt was submitted.
     pub(super) since: SystemTime,
 }
@@ -111,7 +111,7 @@ fn remove_written(top: &OwnedFd, Written { file, bytes, since }: &Written) -> io
     let stat = statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW)?;
     let since_s = since.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let is_new = u64::try_from(stat.st_mtime).is_ok_and(|modified_s| modified_s + 1 >= since_s);
-    if is_new && u64::try_from(stat.st_size) == Ok(*bytes) {
+    if is_new && bytes.is_none_or(|bytes| u64::try_from(stat.st_size) == Ok(bytes)) {
         unlinkat(&folder, name, AtFlags::empty())?;
     }
     Ok(())

@@ -8,6 +8,9 @@
 //!
 //! So each node that may write or send files gets an input that differs for each prompt. The nodes before it
 //! stay cached.
+//!
+//! Servers that share an output directory can choose the same name at the same time, and overwrite each
+//! other's files. So all but the first add a suffix to each `filename_prefix`. Results do not show it.
 
 use super::excerpt::{node_name, quoted};
 use super::refused;
@@ -43,6 +46,8 @@ pub(super) struct Prompt {
     /// The nodes that no other links to.
     pub(super) last_nodes: BTreeSet<String>,
     pub(super) made: SystemTime,
+    /// What its prefixes have got, if they have got anything.
+    pub(super) suffix: String,
 }
 
 impl Prompt {
@@ -52,10 +57,12 @@ impl Prompt {
         worker: &str,
         writers: &BTreeSet<String>,
         paid_key: Option<String>,
+        shares_directory: bool,
     ) -> Result<Prompt, WorkError> {
         let mut request = Request::parse(stored).map_err(refused)?;
         let (id, inputs) = (random_id(), request.graph.input_files());
         let last_nodes = request.graph.last_nodes();
+        let suffix = format!("-{FOLDER}{}", &worker[..worker.len().min(8)]);
 
         let (mut classes, mut uncached, mut savers) = (Classes::new(), Vec::new(), Vec::new());
         for node in request.graph.nodes() {
@@ -66,7 +73,7 @@ impl Prompt {
             {
                 let refusal = |why| refused(format!("{}: {why}", node_name(&node.id, &classes)));
                 check_prefix(&prefix).map_err(refusal)?;
-                savers.push(node.id.clone());
+                savers.push((node.id.clone(), prefix));
             }
             if prefix.is_some()
                 || writers.contains(&node.class_type)
@@ -82,9 +89,15 @@ impl Prompt {
         for node in uncached {
             request.graph.inputs_mut(&node).expect("it is a node").insert(UNIQUE_INPUT, raw(&id));
         }
+        for (node, prefix) in savers.iter().filter(|_| shares_directory) {
+            let inputs = request.graph.inputs_mut(node).expect("it is a node");
+            inputs.insert(PREFIX_INPUT, raw(&format!("{prefix}{suffix}")));
+        }
         if let Some(key) = paid_key {
             request.extra_data.insert(PAID_KEY, raw(&key));
         }
+
+        let mut savers = Vec::from_iter(savers.into_iter().map(|(node, _)| node));
         if let Some(targets) = &request.partial_execution_targets {
             let targets = BTreeSet::from_iter(targets);
             savers.retain(|node| targets.contains(node));
@@ -94,7 +107,7 @@ impl Prompt {
         request.client_id = Some(client_id.clone());
         request.prompt_id = Some(id.clone());
         let (body, made) = (request.to_bytes(), SystemTime::now());
-        Ok(Prompt { id, client_id, body, inputs, classes, savers, last_nodes, made })
+        Ok(Prompt { id, client_id, body, inputs, classes, savers, last_nodes, made, suffix })
     }
 }
 

@@ -87,11 +87,14 @@ impl Run<'_> {
         inputs: &Inputs,
         memory: &mut Memory,
     ) -> Result<Vec<Output>, Failure> {
+        let is_shared = !self.client.owns_output_directory().await;
         let mut is_repeated = false;
         loop {
             let (stored, worker) = (request.clone(), self.worker.to_owned());
             let (writers, key) = (memory.writers.clone(), self.paid_key.clone());
-            let made = compute(stored.len(), move || Prompt::new(&stored, &worker, &writers, key));
+            let made = compute(stored.len(), move || {
+                Prompt::new(&stored, &worker, &writers, key, is_shared)
+            });
             let mut prompt = made.await?;
             memory.prompts.insert(prompt.id.clone());
             self.upload(&prompt, inputs).await?;

@@ -95,6 +95,8 @@ export const http: Record<string, string> = {
     "此路由用于打开 WebSocket（{reason}）；代理必须转发 Upgrade 和 Connection 请求头",
   comfy_file_not_found:
     "没有名为“{name}”的文件；请使用 /history 或 /upload/image 返回的名称。文件会随任务一起删除",
+  upload_name_ignored:
+    "工作流使用了名称“{original}”，但该上传文件的名称是 {name}；请在工作流中使用 /upload/image 返回的名称",
   upload_expired:
     "上传的文件“{name}”已为该租户更新的文件腾出空间；请重新上传。管理员可以调高 uploads.tenant_mb_max",
   result_too_large: "该文件超过 {limit} 字节，只能下载；请使用更小的文件",

@@ -93,7 +93,13 @@ fn an_excerpt_has_no_directories_and_no_lists_of_files() {
 fn a_prefix_reaches_the_server_unchanged_and_only_the_worker_adds_a_paid_key() {
     let made = |prefix: &str| {
         let graph = json!({"9": {"class_type": "Save", "inputs": {"filename_prefix": prefix}}});
-        Prompt::new(graph.to_string().as_bytes(), "w", &BTreeSet::new(), Some("paid".to_owned()))
+        Prompt::new(
+            graph.to_string().as_bytes(),
+            "w",
+            &BTreeSet::new(),
+            Some("paid".to_owned()),
+            false,
+        )
     };
     for prefix in ["a/b", "", "./"] {
         let prompt = made(prefix).expect("a prompt");
@@ -275,7 +281,7 @@ async fn only_a_listed_file_that_the_prompt_has_written_is_deleted() {
     let since = SystemTime::now() - Duration::from_secs(60);
     let written = |name: &str| Written {
         file: OutputFile::saved("9".into(), name.into(), None),
-        bytes: 1,
+        bytes: Some(1),
         since,
     };
     files::delete(root, Which::Own(random_id(), names.map(written).into())).await;

@@ -266,3 +266,21 @@ async fn the_catalog_hides_uploads_and_follows_the_models() {
     let second: Value = serde_json::from_slice(&catalog.borrow()).expect("JSON");
     assert_eq!(second["models"]["checkpoints"], json!(["new.safetensors", "toy.safetensors"]));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn only_a_second_server_in_a_directory_writes_under_another_prefix() {
+    let Some(server) = ComfyUi::start(Options::default()) else { return };
+    let worker = Worker::ready(settings(&server)).await;
+    let output = server.directory().join("output");
+    worker.check_works(1).await;
+    assert!(output.join("test_00001_.png").exists());
+
+    fs::write(output.join("atelier/first-server.txt"), "another server").expect("it is written");
+    let outputs = worker.run(&graphs::plain(2)).await.expect("a result");
+
+    assert!(!output.join("test_00002_.png").exists());
+    assert_eq!(
+        (colors(&outputs), &*manifest(&outputs).files[0].filename),
+        (vec![2], "test_00001_.png")
+    );
+}
