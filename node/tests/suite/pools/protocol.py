@@ -111,7 +111,8 @@ async def results(client):
     prompts = [await client.submit(FIRST, chain(empty(color), SAVE)) for color in (1, 2)]
     for color, prompt_id in enumerate(prompts, 1):
         [file] = await client.files(prompt_id)
-        assert file["subfolder"] == "orders" and re.fullmatch(r"portrait_\d+_.png", file["filename"])
+        assert file["subfolder"] == "orders"
+        assert re.fullmatch(r"portrait_\d+_.png", file["filename"])
         assert pixel(await client.send(f"{SECOND}/view", params=file)) == (0, 0, color)
         assert await client.loaded(SECOND, f"orders/{file['filename']} [output]") == (0, 0, color)
 
