@@ -24,7 +24,7 @@ crate::message_catalog! {
     pub(crate) upload_expired(name) =
         "the upload \"{name}\" has made room for the tenant's newer ones; upload it again. An admin \
          can raise uploads.tenant_mb_max";
-    pub(crate) result_too_large(limit) =
+    pub(crate) file_only_downloadable(limit) =
         "the file has more than {limit} bytes, so it can only be downloaded; use a smaller one";
     pub(crate) mask_of_other_size(mask, image) =
         "the mask has {mask} pixels, and its original {image}; send a mask of the same size";

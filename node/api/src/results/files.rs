@@ -77,7 +77,9 @@ impl Results {
             return self.read_artifact(context, &file.digest).await;
         }
         if file.bytes > ARTIFACT_BYTES_MAX as u64 {
-            return Err(text::result_too_large(ARTIFACT_BYTES_MAX).status(Code::InvalidArgument));
+            return Err(
+                text::file_only_downloadable(ARTIFACT_BYTES_MAX).status(Code::InvalidArgument)
+            );
         }
         let chunks: Vec<Bytes> =
             self.read_packed(context, file, 0..file.bytes).try_collect().await?;

@@ -58,7 +58,8 @@ async fn view(
     call: HttpRequest,
 ) -> Answer {
     let (comfy, context) = (&http.gateway.comfy, call.context());
-    let file = comfy.find_file(&context, &stored_path(|name| query.get(name))?).await?;
+    let path = stored_path([query.get("filename"), query.get("subfolder"), query.get("type")])?;
+    let file = comfy.find_file(&context, &path).await?;
     let channel = match query.get("channel") {
         Some("rgb") => Some(Channel::Rgb),
         Some("a") => Some(Channel::Alpha),
@@ -88,11 +89,10 @@ async fn view(
     Ok(response)
 }
 
-/// Reads `filename`, `subfolder` and `type`. A result is found whatever the last two say.
-fn stored_path<'a>(field: impl Fn(&str) -> Option<&'a str>) -> Result<FilePath, Refusal> {
-    let (name, subfolder) =
-        (field("filename").unwrap_or_default(), field("subfolder").unwrap_or_default());
-    let path = FilePath::parse(&format!("{subfolder}/{name}"), field("type").unwrap_or("output"));
+/// Joins `filename`, `subfolder` and `type`. A result is found whatever the last two say.
+fn stored_path([name, subfolder, kind]: [Option<&str>; 3]) -> Result<FilePath, Refusal> {
+    let (name, subfolder) = (name.unwrap_or_default(), subfolder.unwrap_or_default());
+    let path = FilePath::parse(&format!("{subfolder}/{name}"), kind.unwrap_or("output"));
     let path = path.or_else(|| FilePath::parse(name, "output")).filter(|_| !name.is_empty());
     Ok(path.ok_or_else(|| invalid("filename", "a name from /history or /upload/image"))?)
 }
@@ -109,7 +109,8 @@ async fn upload_mask(State(http): State<HttpState>, place: Place, request: Reque
     let original: Value =
         original.ok_or_else(|| invalid("original_ref", "JSON with a filename"))?;
 
-    let original = comfy.find_file(&context, &stored_path(|name| original[name].as_str())?).await?;
+    let path = stored_path(["filename", "subfolder", "type"].map(|name| original[name].as_str()))?;
+    let original = comfy.find_file(&context, &path).await?;
     let masked =
         comfy.masked_image(comfy.read_named_file(&context, &original).await?, mask).await?;
     store(&http, &call, parts, masked).await

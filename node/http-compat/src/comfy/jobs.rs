@@ -73,6 +73,8 @@ async fn list(
         wants(job["status"].as_str().unwrap_or_default())
             && query.get("workflow_id").is_none_or(|id| job["workflow_id"] == id)
     });
+    // `Query` has refused any other value.
+    debug_assert!(query.get("sort_by").is_none_or(|field| field == "created_at"));
     if query.get("sort_order") == Some("asc") {
         jobs.reverse();
     }

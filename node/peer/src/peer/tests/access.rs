@@ -28,6 +28,7 @@ const OPEN: &str = "/ /health /livez /readyz /startupz /entrancez /entrancez/act
 const FOR_TENANTS: &str = "Submit SubmitBatch Await GetJob ListJobs CancelJob RetryJob KeepJob \
     GetArtifact PutArtifact ModelInfer /api/v1/jobs /api/v1/events /api/v1/artifacts /v1/ /v2 \
     /prompt /queue /history /interrupt /view /upload/image /object_info /models /system_stats /ws \
+    /upload/mask /jobs /free /embeddings /extensions /features \
     /sdapi/ /internal/ /controlnet/ /api/v1/kept SearchJobs ListKeptJobs DeleteJobs \
     /api/v1/workflows /api/v1/inputs SubmitWorkflow PutInput ImportParameters /api/v1/parameters \
     /api/v1/webhooks/secret GetWebhookSecret RedeliverWebhook";
