@@ -11,7 +11,6 @@ mod control;
 mod entries;
 mod events;
 mod files;
-mod legacy;
 mod lists;
 mod pixels;
 mod prompt_id;

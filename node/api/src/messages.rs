@@ -14,6 +14,7 @@ pub(crate) mod tenants;
 pub(crate) mod warnings;
 pub(crate) mod webhooks;
 
+pub use comfy::comfy_file_not_found;
 pub use errors::{invalid_request, pool_needs_other_api, pool_runs_workflows};
 pub use excerpt::{FAULTS_MAX, excerpt, faults_omitted};
 pub(crate) use excerpt::{first_faults, status_text};

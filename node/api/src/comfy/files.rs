@@ -154,6 +154,6 @@ fn parse_released(name: &str) -> Option<(JobId, usize)> {
     Some((job.parse().ok()?, rest.split_once('.')?.0.parse().ok()?))
 }
 
-pub(super) fn not_found(name: &str) -> Status {
+fn not_found(name: &str) -> Status {
     text::comfy_file_not_found(name).status(Code::NotFound)
 }

@@ -169,7 +169,9 @@ impl Gateway {
         context: &RequestContext,
         name: &str,
     ) -> Result<StoredFile, Status> {
-        self.comfy.find_named_file(context, name).await
+        let missing = || crate::messages::comfy_file_not_found(name).status(tonic::Code::NotFound);
+        let path = crate::comfy::FilePath::parse(name, "output").ok_or_else(missing)?;
+        self.comfy.find_file(context, &path).await
     }
 
     pub async fn read_named_file(
@@ -215,6 +217,6 @@ impl Gateway {
         file_name: &str,
         content: Bytes,
     ) -> Result<wire::Input, Status> {
-        self.comfy.put_prompt_input(context, file_name, content).await
+        self.inputs.put_input(context, "", file_name, content).await
     }
 }

@@ -15,7 +15,7 @@ crate::message_catalog! {
          nothing was changed. Use `atelier job` with the job id {job}";
     pub(crate) prompt_job_deleted(job) =
         "job {job} was deleted before its result was read; submit the workflow again";
-    pub(crate) comfy_file_not_found(name) =
+    pub comfy_file_not_found(name) =
         "no file is called \"{name}\"; use a name from /history or /upload/image. Files are \
          deleted with their job";
     pub(crate) upload_name_ignored(original, name) =

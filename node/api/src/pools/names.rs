@@ -15,7 +15,7 @@ use atelier_state::file_names::{NameFile, NamedFile};
 use atelier_state::lists::PhaseKind;
 use atelier_state::pools::PoolChange;
 use atelier_state::{Command, Job, State, features};
-use atelier_workflow::{INPUT_FILES_MAX, InputName, Request, is_model_file};
+use atelier_workflow::{INPUT_FILES_MAX, InputName, Request, WorkflowError, is_model_file};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -112,10 +112,6 @@ impl Pools {
         let given = request.graph.input_files();
         let mut resolved = Resolved::new();
         for (text, path) in paths {
-            // The graph is refused for having too many.
-            if resolved.len() > INPUT_FILES_MAX {
-                break;
-            }
             if let Some(input) = self.resolve(context, &state, &job.tenant, &path).await? {
                 resolved.insert(text, input);
             } else if let Some((name, at)) = self.renamed.get(&(job.tenant.clone(), path.name))
@@ -124,6 +120,12 @@ impl Pools {
             {
                 // A server would load its own older file of that name, and succeed.
                 return Err(text::upload_name_ignored(text, name).status(Code::InvalidArgument));
+            }
+
+            // Equal files count once elsewhere, so the names are counted here.
+            if resolved.len() > INPUT_FILES_MAX {
+                let error = WorkflowError::TooLarge { what: "input files", limit: INPUT_FILES_MAX };
+                return Err(super::submit::invalid(error));
             }
         }
         Ok(resolved)

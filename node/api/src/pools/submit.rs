@@ -291,7 +291,7 @@ fn warnings_of(job: &wire::SubmitRequest, request: &Request) -> Vec<wire::Warnin
     removed.chain(options).chain(unknown_field_warnings(&request.unknown_fields)).collect()
 }
 
-fn invalid(error: WorkflowError) -> Status {
+pub(super) fn invalid(error: WorkflowError) -> Status {
     let message = match error {
         WorkflowError::EditorFormat => text::workflow_in_editor_format(),
         WorkflowError::Empty => text::workflow_empty(),

@@ -1,6 +1,7 @@
 //! `/view`, `/upload/image` and `/upload/mask`.
 
 use super::{Answer, Place, Refusal, invalid};
+use crate::error::Problem;
 use crate::multipart::Parts;
 use crate::query::Query;
 use crate::request::HttpRequest;
@@ -8,6 +9,7 @@ use crate::routes::{BYTES, Route, get, post};
 use crate::schema::{binary, choice, object, record, string};
 use crate::{HttpState, ok};
 use atelier_api::comfy::{Channel, FilePath};
+use atelier_api::messages::comfy_file_not_found;
 use atelier_http_core::Open;
 use atelier_http_core::artifact::{self, Entity};
 use atelier_workflow::media::media_type;
@@ -92,9 +94,13 @@ async fn view(
 /// Joins `filename`, `subfolder` and `type`. A result is found whatever the last two say.
 fn stored_path([name, subfolder, kind]: [Option<&str>; 3]) -> Result<FilePath, Refusal> {
     let (name, subfolder) = (name.unwrap_or_default(), subfolder.unwrap_or_default());
+    if name.is_empty() {
+        return Err(invalid("filename", "a name from /history or /upload/image").into());
+    }
+
     let path = FilePath::parse(&format!("{subfolder}/{name}"), kind.unwrap_or("output"));
-    let path = path.or_else(|| FilePath::parse(name, "output")).filter(|_| !name.is_empty());
-    Ok(path.ok_or_else(|| invalid("filename", "a name from /history or /upload/image"))?)
+    let path = path.or_else(|| FilePath::parse(name, "output"));
+    Ok(path.ok_or_else(|| Problem::not_found(comfy_file_not_found(name)))?)
 }
 
 async fn upload_image(State(http): State<HttpState>, place: Place, request: Request) -> Answer {

@@ -437,7 +437,7 @@ async fn files_are_for_their_tenant_and_never_active_content() {
     assert_eq!(door.send(by(ADA, part)).await.body, "svg");
     let refused = [
         (format!("filename={job}-2.json"), 404),
-        ("filename=../a.png".to_owned(), 400),
+        ("filename=../a.png".to_owned(), 404),
         (format!("filename={job}-1.svg&channel=a"), 400),
         (String::new(), 400),
     ];
@@ -473,6 +473,19 @@ async fn a_name_means_only_its_own_tenants_upload_and_is_refused_once_that_has_e
 
     door.send(by(ADA, upload("/upload/image", "logo.svg", &[1; 300_000]))).await;
     door.accepted(by(ADA, post("/prompt", &body))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_graph_with_too_many_names_of_one_file_is_refused() {
+    let door = studio();
+    let mut body = prompt(1);
+    for number in 0..66 {
+        let name = format!("{number}.svg");
+        door.send(upload("/upload/image", &name, SVG)).await;
+        body["prompt"]["1"]["inputs"][format!("image{number}")] = name.into();
+    }
+
+    assert_eq!(refusal(&door.post("/prompt", &body).await), (400, "invalid_prompt".into()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -79,12 +79,6 @@ async fn check_protocol(cases: &[&str]) {
     let Some(servers) = servers.collect::<Option<Vec<ComfyUi>>>() else { return };
     let cluster = start_nodes(&servers).await;
 
-    let start = Instant::now();
-    while !cluster.get(1, "/api/v1/pools").await.1.contains("\"slots\":2") {
-        assert!(start.elapsed() < PATIENCE, "a server is not ready");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-
     for case in cases {
         let mut client = comfyui::python("protocol").unwrap();
         client.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suite/pools"));

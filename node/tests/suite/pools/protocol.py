@@ -193,7 +193,10 @@ async def stops(client):
 async def main():
     case = {it.__name__: it for it in (names, results, refusals, socket, stops)}[CASE]
     async with aiohttp.ClientSession() as session:
-        await case(Client(session))
+        client = Client(session)
+        while (await client.send(f"{FIRST}/api/v1/pools"))["pools"][0]["slots"] < 2:
+            await asyncio.sleep(0.05)
+        await case(client)
 
 
 asyncio.run(asyncio.wait_for(main(), 180))

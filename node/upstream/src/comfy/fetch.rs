@@ -51,7 +51,7 @@ pub(super) struct Fetched {
     pub(super) outputs: Vec<Output>,
     pub(super) written: Vec<Written>,
     /// Whether an image of a small result names another prompt. That can happen in a shared directory
-    /// if its prefix is a link, and so has no suffix.
+    /// if its node has no `filename_prefix`, and so gets no suffix.
     pub(super) has_foreign_file: bool,
 }
 

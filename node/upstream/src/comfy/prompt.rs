@@ -15,8 +15,9 @@
 use super::excerpt::{node_name, quoted};
 use super::refused;
 use atelier_engine::port::WorkError;
-use atelier_workflow::json::raw;
+use atelier_workflow::json::{Object, raw};
 use atelier_workflow::{InputName, Request};
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
@@ -73,7 +74,7 @@ impl Prompt {
             {
                 let refusal = |why| refused(format!("{}: {why}", node_name(&node.id, &classes)));
                 check_prefix(&prefix).map_err(refusal)?;
-                savers.push((node.id.clone(), prefix));
+                savers.push(node.id.clone());
             }
             if prefix.is_some()
                 || writers.contains(&node.class_type)
@@ -89,15 +90,13 @@ impl Prompt {
         for node in uncached {
             request.graph.inputs_mut(&node).expect("it is a node").insert(UNIQUE_INPUT, raw(&id));
         }
-        for (node, prefix) in savers.iter().filter(|_| shares_directory) {
-            let inputs = request.graph.inputs_mut(node).expect("it is a node");
-            inputs.insert(PREFIX_INPUT, raw(&format!("{prefix}{suffix}")));
+        if shares_directory {
+            request = with_suffix(request, &suffix)?;
         }
         if let Some(key) = paid_key {
             request.extra_data.insert(PAID_KEY, raw(&key));
         }
 
-        let mut savers = Vec::from_iter(savers.into_iter().map(|(node, _)| node));
         if let Some(targets) = &request.partial_execution_targets {
             let targets = BTreeSet::from_iter(targets);
             savers.retain(|node| targets.contains(node));
@@ -109,6 +108,37 @@ impl Prompt {
         let (body, made) = (request.to_bytes(), SystemTime::now());
         Ok(Prompt { id, client_id, body, inputs, classes, savers, last_nodes, made, suffix })
     }
+}
+
+/// Adds a suffix to each `filename_prefix`. For one that is a link, a built-in node does that.
+fn with_suffix(mut request: Request, suffix: &str) -> Result<Request, WorkError> {
+    let prefixes = request.graph.nodes().iter().filter_map(|node| {
+        let prefix: Value = serde_json::from_str(node.inputs.get(PREFIX_INPUT)?.get()).ok()?;
+        Some((node.id.clone(), prefix))
+    });
+
+    let mut added = Vec::new();
+    for (node, prefix) in Vec::from_iter(prefixes) {
+        let prefix = match prefix {
+            Value::String(prefix) => json!(prefix + suffix),
+            link @ Value::Array(_) => {
+                let id = format!("{}{suffix}", added.len());
+                let inputs = json!({ "string_a": link, "string_b": suffix, "delimiter": "" });
+                let joiner = json!({ "class_type": "StringConcatenate", "inputs": inputs });
+                added.push((id.clone(), raw(&joiner)));
+                json!([id, 0])
+            }
+            other => other,
+        };
+        request.graph.inputs_mut(&node).expect("it is a node").insert(PREFIX_INPUT, raw(&prefix));
+    }
+
+    if !added.is_empty() {
+        let mut nodes: Object = serde_json::from_str(raw(&request.graph).get()).map_err(refused)?;
+        nodes.0.extend(added);
+        request.graph = Request::parse(raw(&nodes).get().as_bytes()).map_err(refused)?.graph;
+    }
+    Ok(request)
 }
 
 /// Returns a version 4 UUID, in the only form that the server accepts.

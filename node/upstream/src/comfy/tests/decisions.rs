@@ -116,6 +116,21 @@ fn a_prefix_reaches_the_server_unchanged_and_only_the_worker_adds_a_paid_key() {
 }
 
 #[test]
+fn in_a_shared_directory_a_linked_prefix_gets_the_suffix_too() {
+    let graph = json!({
+        "2": {"class_type": "PrimitiveString", "inputs": {"value": "a"}},
+        "9": {"class_type": "Save", "inputs": {"filename_prefix": ["2", 0]}},
+    });
+    let prompt = Prompt::new(graph.to_string().as_bytes(), "w", &BTreeSet::new(), None, true);
+    let body: Value = serde_json::from_slice(&prompt.expect("a prompt").body).expect("JSON");
+
+    let link = &body["prompt"]["9"]["inputs"]["filename_prefix"];
+    let inputs = json!({"string_a": ["2", 0], "string_b": "-atelierw", "delimiter": ""});
+    let joiner = &body["prompt"][link[0].as_str().expect("a link")];
+    assert_eq!(*joiner, json!({"class_type": "StringConcatenate", "inputs": inputs}));
+}
+
+#[test]
 fn a_foreign_prompt_cannot_make_the_queue_unreadable() {
     let body = br#"{"queue_running": [[NaN, 7, {"\ud800": -Infinity}, {"client_id": 1}, []]],
         "queue_pending": [[1, "id", {}, {"client_id": "atelier-a"}, []], []]}"#;
