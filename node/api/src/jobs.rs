@@ -161,8 +161,16 @@ impl Jobs {
         own.into_iter().chain([all]).collect()
     }
 
-    /// Returns the generation parameters that an image of a job carries.
+    /// Returns the setting `images.hide_prompts`.
+    pub fn hides_prompts(&self) -> bool {
+        self.replica.state().settings().hides_prompts()
+    }
+
+    /// Returns the generation parameters that an image of a job carries; empty if they are hidden.
     pub fn image_parameters(&self, job: &wire::Job, index: u32, png: &[u8]) -> String {
+        if self.hides_prompts() {
+            return String::new();
+        }
         let job = wire::Job { model: self.models.model_of(job), ..job.clone() };
         atelier_prompt::infotext::of_image(&job, index, png)
     }

@@ -29,7 +29,7 @@ pub struct Resolver {
     replica: Arc<Replica>,
     archive: Arc<Archive>,
     models: Arc<Models>,
-    adapters: Arc<Adapters>,
+    pub(crate) adapters: Arc<Adapters>,
     inputs: Arc<Inputs>,
     entropy: Arc<dyn Entropy>,
 }
@@ -126,6 +126,6 @@ impl Resolver {
             state.features() >= features::INPUT_IMAGES && self.models.model_is_guided(),
         );
         request.job.model_version = self.models.pin(state, &request.job.model_version)?;
-        self.adapters.resolve_loras(state, &mut request.image.loras).await
+        self.adapters.resolve_loras(state, &request.job.tenant, &mut request.image.loras).await
     }
 }

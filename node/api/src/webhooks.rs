@@ -46,7 +46,7 @@ impl Webhooks {
         })
     }
 
-    /// Returns the secret that signs a tenant's webhooks; without a name, the caller's.
+    /// Returns the newest secret that signs a tenant's webhooks; without a name, the caller's.
     ///
     /// # Errors
     /// The secret allows forging deliveries, so it needs a key of that tenant, or an admin.
@@ -69,7 +69,8 @@ impl Webhooks {
             }
             // A secret outlives the key that has read it, so a revocation must not be missed.
             self.replica.know_the_newest(context.deadline).await?;
-            let secret = self.webhook_signer()?.secret(tenant);
+            let versions = self.replica.state().settings().webhook_secret_versions(tenant);
+            let secret = self.webhook_signer()?.with_versions(&versions).secret(tenant);
             Ok(wire::WebhookSecret { tenant: tenant.to_owned(), secret })
         };
         self.requests.measured(context, rpc::GET_WEBHOOK_SECRET, operation).await

@@ -15,12 +15,24 @@ impl WebhookSigner {
         (!roots.is_empty()).then_some(WebhookSigner(roots))
     }
 
+    /// Returns a signer with these versions of each secret, of which the first is the primary one.
+    /// This signer has version 1.
+    pub fn with_versions(&self, versions: &[u16]) -> WebhookSigner {
+        // A tenant's name is UTF-8 and never has 0xff, so no secret reveals a later version.
+        let derive = |root: &[u8; 32], version: u16| match version.to_be_bytes() {
+            [0, 1] => *root,
+            [high, low] => blake3::keyed_hash(root, &[0xff, high, low]).into(),
+        };
+        let roots = self.0.iter().flat_map(|root| versions.iter().map(move |it| derive(root, *it)));
+        WebhookSigner(roots.collect())
+    }
+
     /// Returns a tenant's secret for the primary token, in the form that verifiers take.
     pub fn secret(&self, tenant: &str) -> String {
         format!("whsec_{}", STANDARD.encode(key_of(&self.0[0], tenant)))
     }
 
-    /// Returns the header `webhook-signature`, with one signature for each token.
+    /// Returns the header `webhook-signature`, with one signature for each token and version.
     pub fn sign(&self, tenant: &str, id: &str, timestamp_s: u64, body: &[u8]) -> String {
         let sign = |root| signature(&key_of(root, tenant), id, timestamp_s, body);
         Vec::from_iter(self.0.iter().map(sign)).join(" ")

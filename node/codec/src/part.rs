@@ -29,6 +29,7 @@ pub fn part_to_proto(id: NodeId, part: &Part) -> pb::WorkerPart {
         may_add_model: part.may_add_model,
         labels_generated: part.labels_generated,
         labels_producer: part.labels_producer.as_deref().map(str::to_owned),
+        hides_prompts: part.hides_prompts,
         defaults: part.defaults.iter().map(ToString::to_string).collect(),
     }
 }
@@ -55,6 +56,7 @@ pub fn part_from_proto(wire: pb::WorkerPart) -> Result<Part, DecodeError> {
     part.defaults = wire.defaults.into_iter().map(Arc::from).collect();
     part.labels_generated = wire.labels_generated;
     part.labels_producer = wire.labels_producer.map(Arc::from);
+    part.hides_prompts = wire.hides_prompts;
     Ok(part)
 }
 

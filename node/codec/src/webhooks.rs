@@ -16,6 +16,7 @@ pub fn webhook_to_proto(webhook: &Webhook) -> pb::WebhookRecord {
         round: webhook.round.0,
         requested_ms: webhook.requested_ms,
         changed_index: webhook.changed.0,
+        is_repeat: webhook.is_repeat,
     }
 }
 
@@ -28,6 +29,7 @@ pub fn webhook_from_proto(record: pb::WebhookRecord) -> Result<Webhook, DecodeEr
     webhook.delivery = delivery_from_proto(record.delivery)?;
     webhook.requested_ms = record.requested_ms;
     webhook.changed = LogIndex(record.changed_index);
+    webhook.is_repeat = record.is_repeat;
     Ok(webhook)
 }
 

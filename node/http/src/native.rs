@@ -276,16 +276,17 @@ async fn all_events(State(http): State<HttpState>, call: HttpRequest, query: Que
 
 async fn cluster(State(http): State<HttpState>, call: HttpRequest) -> Answer {
     let status = http.gateway.members.read_status(&call.context()).await?;
-    let takes = takes(&http, status.features).await;
+    let takes = takes(&http, &call, status.features).await;
     Ok(ok(&Cluster::new(&status, &http.gateway.models.active_model(), takes)))
 }
 
-async fn capabilities(State(http): State<HttpState>) -> Answer {
-    Ok(ok(&takes(&http, http.gateway.models.read_features().await).await))
+async fn capabilities(State(http): State<HttpState>, call: HttpRequest) -> Answer {
+    Ok(ok(&takes(&http, &call, http.gateway.models.read_features().await).await))
 }
 
-async fn takes(http: &HttpState, feature_level: u32) -> Takes {
-    let model = http.gateway.adapters.drawer().await;
+async fn takes(http: &HttpState, call: &HttpRequest, feature_level: u32) -> Takes {
+    let mut model = http.gateway.adapters.drawer().await;
+    model.loras.retain(|name| http.gateway.adapters.shows_lora(&call.identity, name));
     // The defaults are 0 until a node has loaded a model.
     let known = |default: u32| (default > 0).then_some(default);
     let has_options = feature_level >= features::JOB_OPTIONS;

@@ -18,12 +18,13 @@ use super::request::HttpRequest;
 use super::routes::{EVENT_STREAM, Route};
 use super::schema::{self, Schema, boolean, string};
 use atelier_api::WatchUntil;
+use atelier_auth::Credential;
 use atelier_http_core::sse::{answer, event};
 use atelier_proto::client::v1 as wire;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -105,13 +106,38 @@ pub(super) async fn events(
         let after_index = last_event(&call);
         let job_id = job_id.clone();
         let request = wire::WatchRequest { job_id, after_index, previews };
-        let events =
+        let mut events =
             http.gateway.jobs.watch_job(&call.context(), &request, WatchUntil::Leaving).await?;
+        if is_signed(&call) {
+            let hides_prompt = http.gateway.jobs.hides_prompts();
+            events = events.map_ok(move |event| redacted(event, hides_prompt)).boxed();
+        }
         streams
             .push(told(events, Teller::new(together.clone(), heard, http.links(&call.identity))));
     }
     let first = stream::iter([format!("retry: {RETRY_MS}\n\n")]);
     Ok(answer(first.chain(stream::select_all(streams)), call.open))
+}
+
+/// Whether the caller has only a signed URL, and not the key.
+fn is_signed(call: &HttpRequest) -> bool {
+    let shown = call.header("authorization").map(|it| Credential::of_header(it.as_bytes()));
+    call.identity.key().is_some() && !matches!(shown, Some(Credential::Key(_)))
+}
+
+/// Removes what an application does not mean to pass to a browser with a signed URL.
+fn redacted(mut event: wire::JobEvent, hides_prompt: bool) -> wire::JobEvent {
+    let Some(job) = &mut event.job else { return event };
+    job.webhook.clear();
+    if hides_prompt {
+        // A workflow links to its graph, and a warning may quote the prompt.
+        job.workflow = None;
+        job.warnings.clear();
+        if let Some(wire::job::Parameters::TextToImage(image)) = &mut job.parameters {
+            (image.prompt, image.guidance, image.loras) = Default::default();
+        }
+    }
+    event
 }
 
 /// Whether the client has heard the last event of these jobs. That they have ended is looked up, since it may have

@@ -56,6 +56,7 @@ impl HttpSender {
     fn request(&self, event: &Event) -> Result<Request<String>, Failure> {
         let (gateway, job) = (&self.http.gateway, &event.job);
         let signer = gateway.authenticator().webhook_signer().ok_or(Failure::NoClusterToken)?;
+        let signer = signer.with_versions(&event.secret_versions);
         let links = self.http.links(&event.submitter);
         let finished = UNIX_EPOCH + Duration::from_millis(job.finished_ms.min(TIMESTAMP_MS_MAX));
         let data = || Job::new(job, &picture_of(job), &links);
@@ -65,11 +66,11 @@ impl HttpSender {
             "data": forwarded::with_base(&event.public_url, data),
         })
         .to_string();
-        let (id, now_s) = (format!("evt_{}", job.job_id), gateway.clock().own_wall_ms() / 1_000);
+        let (id, now_s) = (&event.id, gateway.clock().own_wall_ms() / 1_000);
         Request::post(&*event.url)
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::USER_AGENT, concat!("atelier/", env!("CARGO_PKG_VERSION")))
-            .header("webhook-signature", signer.sign(&job.tenant, &id, now_s, body.as_bytes()))
+            .header("webhook-signature", signer.sign(&job.tenant, id, now_s, body.as_bytes()))
             .header("webhook-timestamp", now_s)
             .header("webhook-id", id)
             .body(body)

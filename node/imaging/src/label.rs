@@ -56,6 +56,11 @@ pub fn carry(source: &[u8], derived: Bytes) -> Bytes {
     label_of(source).and_then(|label| with_only(&derived, &label)).unwrap_or(derived)
 }
 
+/// Returns an image without its texts, EXIF and XMP, except for a label; `None` as for [`add`].
+pub fn strip(file: &Bytes) -> Option<Bytes> {
+    Some(carry(file, xmp::write(file, "")?))
+}
+
 fn label_of(file: &[u8]) -> Option<String> {
     let packet = xmp::read(file)?;
     let rest = &packet[packet.rfind(LABEL_START)?..];

@@ -5,10 +5,11 @@ use super::recover::RecoverError;
 use super::types::{Commands, Entry, LogId, Membership, Vote};
 use atelier_ports::Batch;
 use atelier_state::capacity::AWAITED_WORKER;
+use atelier_state::cluster::ClusterChange;
 use atelier_state::command::{RemoveNode, Revoke};
 use atelier_state::fleet::FleetChange;
 use atelier_state::lease::RevokeReason;
-use atelier_state::{Author, Command, NodeId, State};
+use atelier_state::{Author, Command, NodeId, State, features};
 use atelier_storage::log::{Hard, put_entry, put_hard};
 use atelier_storage::{Identity, identity};
 use openraft::EntryPayload;
@@ -42,7 +43,10 @@ impl Alone<'_> {
     /// # Errors
     /// [`RecoverError::Membership`]: this is a bug.
     pub(super) fn batch(&self) -> Result<Batch, RecoverError> {
-        self.batch_after(Vec::new())
+        // As after a restore, committed entries may be lost.
+        let restore = Command::ChangeCluster(ClusterChange::Restore(self.author.at_ms));
+        let has_level = self.state.features() >= features::RESILIENCE;
+        self.batch_after(Vec::from_iter(has_level.then_some(restore)))
     }
 
     /// As [`Alone::batch`], beginning with some commands.

@@ -23,7 +23,7 @@ pub struct Cluster {
     /// The nodes that are short of space. Each figure of free bytes includes the results that were
     /// retained when it was reported; see [`State::space_of`]. From here on feature level 26.
     pub space: BTreeMap<NodeId, Space>,
-    /// When it was last restored from a backup, in milliseconds; 0 if never.
+    /// When it was last restored from a backup or recovered by force, in milliseconds; 0 if never.
     pub restored_ms: u64,
 }
 

@@ -131,7 +131,7 @@ impl State {
     fn encode_webhooks(&self, encoder: &mut Encoder) {
         if encoder.level >= features::WEBHOOKS {
             encoder.list(self.webhooks.records.iter(), |out, (job, webhook)| {
-                let Webhook { target, delivery, round, requested_ms, changed } = webhook;
+                let Webhook { target, delivery, round, requested_ms, changed, is_repeat } = webhook;
                 let Target { url, key } = target;
                 out.bytes(&job.to_bytes());
                 out.text(url);
@@ -140,6 +140,9 @@ impl State {
                 out.number(round.0);
                 out.number(*requested_ms);
                 out.number(changed.0);
+                if out.level >= features::RESILIENCE {
+                    out.number((*is_repeat).into());
+                }
             });
         }
     }

@@ -36,6 +36,8 @@ pub const STAR_JOBS_MAX: u64 = 100_000;
 pub const WEBHOOKS_PENDING_MAX: u64 = 100_000;
 /// Bytes of those jobs' requests. They cannot be purged, and must leave room for other finished jobs.
 pub(crate) const WEBHOOKS_PENDING_BYTES_MAX: usize = 512 << 20;
+/// Remembered ids of purged jobs with a webhook. Beyond them, every lower id counts as reused.
+pub(crate) const WEBHOOK_IDS_MAX: usize = 100_000;
 /// Bytes of a webhook's URL.
 pub const WEBHOOK_URL_BYTES_MAX: usize = 512;
 /// MB of the records of starred jobs, so that retention can always meet [`ENDED_BYTES_MAX`]. Filled by clients; at the

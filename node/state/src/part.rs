@@ -58,6 +58,8 @@ pub struct Part {
     pub labels_generated: bool,
     /// The setting `labels.producer`.
     pub labels_producer: Option<Arc<str>>,
+    /// The setting `images.hide_prompts`.
+    pub hides_prompts: bool,
 }
 
 /// A job as its worker sees it.
@@ -174,6 +176,7 @@ impl State {
             defaults: defaults.cloned().collect(),
             labels_generated: self.settings.labels_generated(),
             labels_producer: self.settings.labels_producer().map(Arc::from),
+            hides_prompts: self.settings.hides_prompts(),
             registry,
         }
     }

@@ -11,6 +11,7 @@ use crate::job::{ArtifactRef, Digest, Job};
 use crate::limits::{ARTIFACTS_MAX, POOL_NAME_BYTES_MAX, POOLS_MAX, WORKFLOW_FILES_MAX};
 use crate::mutants::FeatureBug;
 use crate::roster::{Node, NodeId};
+use crate::settings::POOL_TENANTS_PREFIX;
 use crate::state::State;
 use crate::trail::Author;
 use imbl::OrdMap;
@@ -275,11 +276,9 @@ impl State {
     /// Whether a tenant may submit jobs to a pool.
     pub fn pool_admits(&self, name: &str, tenant: &str) -> bool {
         let Some(pool) = self.pool(name) else { return false };
-        let admits = |item| match self.settings.lists_pool_tenant(name, item) {
-            Some(is_listed) => is_listed,
-            None => item == pool.protocol.default_tenant(),
-        };
-        admits(tenant) || admits(EVERY_TENANT) || FeatureBug::PoolTenantsIgnored.is_on()
+        let by_default = [tenant, EVERY_TENANT].contains(&pool.protocol.default_tenant());
+        self.settings.admits(POOL_TENANTS_PREFIX, name, tenant).unwrap_or(by_default)
+            || FeatureBug::PoolTenantsIgnored.is_on()
     }
 
     /// Returns the tenants of a pool, or [`EVERY_TENANT`].

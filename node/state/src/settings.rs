@@ -17,7 +17,9 @@ mod webhooks;
 pub use archive::KEEP_PREFIX;
 pub(crate) use fleet::limited_key;
 pub(crate) use lists::check_lists;
-pub use lists::{COMFY_POOL, LIST_FIELDS, ListSetting, POOL_TENANTS_PREFIX, list_field, list_item};
+pub use lists::{
+    COMFY_POOL, LIST_FIELDS, ListSetting, POOL_TENANTS_PREFIX, list_field, list_fields, list_item,
+};
 pub use webhooks::{WEBHOOKS_ALLOW, WEBHOOKS_PUBLIC_URL};
 
 use crate::features;
@@ -185,6 +187,14 @@ static TORCH_NOISE: Field = Field {
     unit: "",
     about: "make torch the default noise, so that a seed gives the image of ComfyUI and diffusers",
 };
+static HIDE_PROMPTS: Field = Field {
+    key: "images.hide_prompts",
+    default: SettingValue::Flag(false),
+    least: 0,
+    most: 1,
+    unit: "",
+    about: "keep prompts, parameters and workflows out of delivered images and signed event streams",
+};
 const ALLOW_MIXED: Field = Field {
     key: "models.allow_mixed",
     default: SettingValue::Flag(false),
@@ -256,12 +266,15 @@ pub fn fields() -> impl Iterator<Item = &'static Field> {
         .chain(&fleet::FIELDS)
         .chain([&uploads::TENANT_MB_MAX])
         .chain(&stars::FIELDS)
-        .chain([&webhooks::TENANT_PENDING_MAX, &labels::GENERATED])
+        .chain([&webhooks::TENANT_PENDING_MAX, &labels::GENERATED, &HIDE_PROMPTS])
 }
 
 /// Returns the feature level that introduced a setting. An older node would refuse its key.
 pub fn level_of(key: &str) -> u32 {
     match field(key).or_else(|| list_field(key)) {
+        Some(field) if *field == HIDE_PROMPTS || lists::OF_LEVEL_26.contains(field) => {
+            features::RESILIENCE
+        }
         Some(field) if ["webhooks.", "labels."].iter().any(|it| field.key.starts_with(it)) => {
             features::WEBHOOKS
         }
@@ -414,6 +427,11 @@ impl Settings {
     /// Whether a request that names no noise gets torch's.
     pub fn jobs_torch_noise(&self) -> bool {
         self.flag(&TORCH_NOISE)
+    }
+
+    /// Whether delivered images and signed event streams omit the prompt.
+    pub fn hides_prompts(&self) -> bool {
+        self.flag(&HIDE_PROMPTS)
     }
 
     /// Returns the deadline of jobs that name none; 0: none.

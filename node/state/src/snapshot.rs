@@ -87,6 +87,8 @@ pub struct Snapshot {
     pub engine_times: BTreeMap<JobId, u32>,
     /// Empty below feature level 25.
     pub webhooks: BTreeMap<JobId, Webhook>,
+    /// The ids of purged jobs that had a webhook. Empty below feature level 26.
+    pub webhook_ids: Vec<JobId>,
     /// The ages of each queue's priorities, unless all are 0; the image queue has no name. Empty
     /// below feature level 26.
     pub ages: BTreeMap<Option<Arc<str>>, [u64; PRIORITIES]>,
@@ -158,6 +160,7 @@ impl State {
             offers: self.offers.iter().map(|(_, job)| *job).collect(),
             engine_times: self.engine_times.iter().map(|(job, ms)| (*job, *ms)).collect(),
             webhooks: self.webhooks.records.clone().into_iter().collect(),
+            webhook_ids: self.webhooks.used_ids.iter().copied().collect(),
             ages: aged.map(|(name, queue)| (name.map(Arc::from), queue.ages.0)).collect(),
             declined: self.declined.clone().into_iter().collect(),
             setbacks: self.setbacks.clone().into_iter().collect(),
@@ -216,6 +219,7 @@ impl State {
         }
         state.restore_keys(snapshot.keys)?;
         state.webhooks.records = snapshot.webhooks.into_iter().collect();
+        state.webhooks.used_ids = snapshot.webhook_ids.into_iter().collect();
         state.restore_jobs(snapshot.jobs)?;
         let offers = state.leases.iter().filter(|(_, job)| snapshot.offers.contains(job));
         state.offers = offers.copied().collect();

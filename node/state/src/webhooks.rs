@@ -10,6 +10,7 @@
 //! sends first and marks afterwards, so a failover can repeat a delivery but cannot lose it.
 
 use crate::job::{Job, JobId};
+use crate::limits::WEBHOOK_IDS_MAX;
 use crate::mutants::FeatureBug;
 use crate::reply::LogIndex;
 use crate::state::State;
@@ -44,6 +45,9 @@ pub struct Webhook {
     pub requested_ms: u64,
     /// The index at which `delivery` was set.
     pub changed: LogIndex,
+    /// Whether an earlier event may have had the job's id: that of a purged job, or one that a
+    /// restore has lost. From feature level 26 on.
+    pub is_repeat: bool,
 }
 
 /// How far a round of attempts has come.
@@ -127,7 +131,17 @@ impl Target {
 impl Webhook {
     /// Creates the webhook of a job that was accepted at `round`.
     pub fn new(target: Target, round: LogIndex) -> Webhook {
-        Webhook { target, delivery: Delivery::Requested, round, requested_ms: 0, changed: round }
+        let delivery = Delivery::Requested;
+        Webhook { target, delivery, round, requested_ms: 0, changed: round, is_repeat: false }
+    }
+
+    /// Returns the id of the event that announces a finished job. Every attempt has the same.
+    pub fn event_id(&self, job: &Job) -> String {
+        match self.is_repeat {
+            // Indexes repeat after a restore, so the time is needed too.
+            true => format!("evt_{}_{}_{}", job.id(), job.finished.0, job.finished_ms),
+            false => format!("evt_{}", job.id()),
+        }
     }
 
     /// Returns the time from which its current round has been due.
@@ -201,10 +215,12 @@ impl SetDelivery {
     }
 }
 
-/// The webhooks of all jobs. Everything but `records` is derived.
+/// The webhooks of all jobs. Everything but `records` and `used_ids` is derived.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Webhooks {
     pub(crate) records: OrdMap<JobId, Webhook>,
+    /// The greatest ids of the purged jobs that had a webhook.
+    pub(crate) used_ids: OrdSet<JobId>,
     /// By the index at which each became due.
     pub(crate) backlog: OrdSet<(LogIndex, JobId)>,
     /// Jobs of the backlog that do not also await archiving.
@@ -261,6 +277,14 @@ impl Webhooks {
 }
 
 impl State {
+    /// Whether an event may have had the id of a new job. An id begins with its time.
+    pub(crate) fn may_have_announced(&self, id: JobId) -> bool {
+        let used = &self.webhooks.used_ids;
+        let may_be_evicted = used.len() == WEBHOOK_IDS_MAX && used.get_min() > Some(&id);
+        let may_be_lost = (id.0 >> 80) < u128::from(self.cluster.restored_ms);
+        used.contains(&id) || may_be_evicted || may_be_lost
+    }
+
     /// Returns a job's webhook.
     pub fn webhook(&self, job: JobId) -> Option<&Webhook> {
         self.webhooks.records.get(&job)

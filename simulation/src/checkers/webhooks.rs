@@ -111,7 +111,7 @@ pub(crate) fn verify(secret: &str, headers: &HeaderMap, body: &[u8]) -> Option<J
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), &signed);
     let expected = format!("v1,{}", STANDARD.encode(tag));
     header("webhook-signature")?.split(' ').find(|it| *it == expected)?;
-    id.strip_prefix("evt_")?.parse().ok()
+    id.strip_prefix("evt_")?.split('_').next()?.parse().ok()
 }
 
 #[cfg(test)]

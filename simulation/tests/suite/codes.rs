@@ -62,6 +62,10 @@ const OTHER_WARNINGS: [(&str, &str); 8] = [
     ("file_not_returned", "a workflow's node listed no file; what it saved is only on the server"),
     ("previews_dropped", "a workflow's result has 256 files, and lacks its further previews"),
     ("output_not_labelled", "an output is too large to label, or is not a valid PNG, JPEG or WebP"),
+    (
+        "output_not_stripped",
+        "despite images.hide_prompts, an output such as a video keeps its metadata",
+    ),
     ("warnings_omitted", "there were more warnings than a job stores"),
 ];
 

@@ -15,6 +15,9 @@ use crate::cli::output::text::{dash, note};
 const COMFY_POOL: &str = "comfy.pool";
 /// Settings of this prefix exist for every pool, whether or not they are set.
 const TENANTS_PREFIX: &str = "pools.tenants.";
+const LORA_PREFIX: &str = "loras.tenants.";
+/// The prefixes of the lists that feature level 26 has added.
+const OF_LEVEL_26: [&str; 2] = [LORA_PREFIX, "webhooks.secret_versions."];
 const WEBHOOKS_ALLOW: &str = "webhooks.allow";
 /// These have at most one item, which may contain commas.
 const TEXTS: [&str; 2] = ["webhooks.public_url", "labels.producer"];
@@ -25,6 +28,9 @@ pub(super) fn is_list(lists: &[ListSetting], key: &str) -> bool {
 
 /// Returns the feature level that introduced a list; `None` for any other key.
 fn level_of(key: &str) -> Option<u32> {
+    if OF_LEVEL_26.iter().any(|prefix| key.starts_with(prefix)) {
+        return Some(26);
+    }
     if key == WEBHOOKS_ALLOW || TEXTS.contains(&key) {
         return Some(WEBHOOKS_LEVEL);
     }
@@ -44,7 +50,7 @@ fn item_of(change: &SettingChange) -> Option<(&str, &str)> {
 pub(super) fn get(lists: &[ListSetting], key: &str) -> Result<ListSetting, Failure> {
     let known = lists.iter().find(|list| list.key == key).cloned();
     let level = level_of(key).unwrap_or(POOLS_LEVEL);
-    if lists.is_empty() || (known.is_none() && level > POOLS_LEVEL) {
+    if lists.is_empty() || (known.is_none() && level == WEBHOOKS_LEVEL) {
         let what = format!("{key} needs feature level {level}, which the cluster lacks");
         return Err(Failure::new(Exit::Conflict, what).hint("upgrade every node"));
     }
@@ -82,10 +88,21 @@ pub(super) fn read(lists: &[ListSetting], assignment: &Assignment) -> Result<Lis
     Ok(ListSetting::new(key, items))
 }
 
-/// Warns of a pool that does not exist, and of `default` where it may be meant as the tenant.
+/// Warns of a pool or a LoRA that does not exist, and of `default` where it may be meant as the tenant.
 pub(super) async fn warn_of_mistakes(client: &Client, assignments: &[Assignment]) {
     for Assignment { key, value } in assignments {
         let is_reset = value.trim() == DEFAULT_WORD;
+        if let Some(name) = key.strip_prefix(LORA_PREFIX) {
+            if is_reset {
+                note(&format!("warning: every tenant may use the LoRA {name} now"));
+            } else if client
+                .loras(false)
+                .await
+                .is_ok_and(|all| all.iter().all(|it| it.name != name))
+            {
+                note(&format!("warning: there is no LoRA {name} yet"));
+            }
+        }
         let name = match key.strip_prefix(TENANTS_PREFIX) {
             Some(name) => name,
             None if key == COMFY_POOL && !value.contains(['[', ',']) => value.trim(),

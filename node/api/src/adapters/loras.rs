@@ -17,10 +17,12 @@ use crate::models::{excerpt, malformed, not_stored};
 use crate::{RequestContext, beside};
 use atelier_adapters::{HEAD_BYTES_MAX, check_lora};
 use atelier_artifacts::models::LoraLocation;
+use atelier_auth::Identity;
 use atelier_engine::text_to_image::lora_files_from_wire;
 use atelier_ports::model_store::ModelStore;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
+use atelier_state::pools::EVERY_TENANT;
 use atelier_state::registry::{LoraFiles, RegistryChange, StorageFaultKind};
 use atelier_state::{Command, NodeId, State, validate};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +46,7 @@ struct Adding {
 }
 
 impl Adapters {
-    /// Lists the LoRAs; needs no leader. With `refresh`, every node lists its folder again.
+    /// Lists the caller's LoRAs; needs no leader. With `refresh`, every node lists its folder again.
     pub async fn read_loras(
         &self,
         context: &RequestContext,
@@ -53,17 +55,27 @@ impl Adapters {
         let operation = async {
             let (library, ()) =
                 tokio::join!(self.library(refresh), self.replica.catch_up_briefly());
-            Ok(self.loras_reply(library, refresh).await)
+            let mut reply = self.loras_reply(library, refresh).await;
+            reply.loras.retain(|lora| self.shows_lora(&context.principal.identity, &lora.name));
+            Ok(reply)
         };
         self.requests.measured(context, rpc::LIST_LORAS, operation).await
     }
 
-    /// Whether a LoRA is registered with a file other than the one that a BLAKE3 digest names.
+    /// Whether a caller may know of a LoRA.
+    pub fn shows_lora(&self, identity: &Identity, name: &str) -> bool {
+        let state = self.replica.state();
+        identity.confined_to().is_none_or(|tenant| state.settings().lora_admits(name, tenant))
+    }
+
+    /// Whether a public LoRA is registered with a file other than the one that a BLAKE3 digest names.
     pub fn is_other_lora(&self, name: &str, digest: &str) -> bool {
         // Metadata has the name as a prompt wrote it, without the characters that separate hashes.
         let state = self.replica.state();
         let written = |(name, files): (&str, LoraFiles)| (name.replace([':', ','], ""), files);
-        let (names, files): (Vec<_>, Vec<_>) = state.registry().named_loras().map(written).unzip();
+        let all = state.registry().named_loras();
+        let public = all.filter(|(name, _)| state.settings().lora_admits(name, EVERY_TENANT));
+        let (names, files): (Vec<_>, Vec<_>) = public.map(written).unzip();
         let found = atelier_engine::model_files::loras::resolve(name, &names).ok();
         found
             .zip(digest.parse().ok())

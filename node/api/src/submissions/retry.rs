@@ -51,6 +51,7 @@ impl Submissions {
             let submit = convert::retry(job, self.admission.stamp(&view.state));
             let webhook = inherited(&view.state, job, &context.principal.identity);
             drop(view);
+            self.resolver.adapters.check_retry(context, &submit).await?;
             let job = self.admission.intake(context).admit(submit, webhook).await?;
             let reply = self.admission.propose(context, job, begun).await?;
 

@@ -33,6 +33,10 @@ const GONE: u16 = 410;
 /// What one attempt announces.
 #[non_exhaustive]
 pub struct Event {
+    /// The header `webhook-id`.
+    pub id: String,
+    /// The versions of the tenant's secret that sign it.
+    pub secret_versions: Vec<u16>,
     /// The webhook's URL.
     pub url: Arc<str>,
     /// The finished job.
@@ -119,6 +123,8 @@ impl Webhooks {
         let key = target.key.and_then(|id| self.authenticator.policy().keys.get(&id).cloned());
         let key = key.filter(|key| !key.is_expired(self.clock.wall_ms()));
         let event = state.settings().allows_webhook(&target.url).then(|| Event {
+            id: webhook.event_id(job),
+            secret_versions: state.settings().webhook_secret_versions(&job.submit.tenant),
             url: target.url.clone(),
             job: convert::job_in(&state, job, 0),
             submitter: key.map(Identity::Key).unwrap_or_default(),

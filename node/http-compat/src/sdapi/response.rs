@@ -137,8 +137,9 @@ impl Output {
         let texts: Vec<String> =
             self.images.iter().map(|(index, png)| self.infotext(*index, png, &model)).collect();
         let sent = self.images.iter().zip(&texts).filter(|_| params.sends_images);
-        let images: Vec<String> =
-            sent.map(|((_, png), text)| STANDARD.encode(embed::in_png(png, text))).collect();
+        let hides = http.gateway.jobs.hides_prompts();
+        let files = sent.map(|((_, png), text)| embed::in_png(png, if hides { "" } else { text }));
+        let images: Vec<String> = files.map(|png| STANDARD.encode(png)).collect();
         // A job stores a limited number of warnings, and none before the cluster is upgraded.
         let warnings =
             first_warnings(params.order.job.warnings.iter().chain(&self.warnings).cloned());

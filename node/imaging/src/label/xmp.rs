@@ -10,9 +10,12 @@ const PNG_KEYWORD: &str = "XML:com.adobe.xmp";
 const JPEG_PREFIX: &[u8] = b"http://ns.adobe.com/xap/1.0/\0";
 const APP0: u8 = 0xe0;
 const APP1: u8 = 0xe1;
+const APP13: u8 = 0xed;
+const COMMENT: u8 = 0xfe;
 const START_OF_SCAN: u8 = 0xda;
 /// Bits of the first byte of `VP8X`. A `VP8L` header has the same bit for alpha in its fifth byte.
 const HAS_XMP: u8 = 0x04;
+const HAS_EXIF: u8 = 0x08;
 const HAS_ALPHA: u8 = 0x10;
 
 /// Returns a file's first packet.
@@ -26,7 +29,8 @@ pub(super) fn read(file: &[u8]) -> Option<String> {
     String::from_utf8(packet.to_vec()).ok()
 }
 
-/// Makes `packet` a file's only one. Returns `None` if the file is damaged or cannot hold it.
+/// Makes `packet` a file's only one. An empty packet removes the XMP, the EXIF and all texts.
+/// Returns `None` if the file is damaged or cannot hold it.
 pub(super) fn write(file: &[u8], packet: &str) -> Option<Bytes> {
     let written = match format::detect(file).ok()? {
         ImageFormat::Png => in_png(file, packet.as_bytes()),
@@ -48,9 +52,11 @@ fn in_png(file: &[u8], packet: &[u8]) -> Option<Vec<u8>> {
         let whole = file.get(offset..offset + data.len() + 12)?;
         offset += whole.len();
         if kind == b"IDAT" {
-            written.extend(pending.take().unwrap_or_default());
+            written.extend(pending.take().filter(|_| !packet.is_empty()).unwrap_or_default());
         }
-        if !(matches!(kind, b"iTXt" | b"tEXt" | b"zTXt") && data.starts_with(&keyword)) {
+        // ComfyUI stores the graph of an animation in `comf`.
+        let is_text = matches!(kind, b"iTXt" | b"tEXt" | b"zTXt" | b"eXIf" | b"comf");
+        if !(is_text && (packet.is_empty() || data.starts_with(&keyword))) {
             written.extend_from_slice(whole);
         }
     }
@@ -74,13 +80,14 @@ fn in_jpeg(file: &[u8], packet: &[u8]) -> Option<Vec<u8>> {
         let (segment, after) = rest.split_at_checked(2 + length)?;
         let data = segment.get(4..)?;
         if marker != APP0 && !data.starts_with(b"Exif\0") {
-            written.extend(pending.take().unwrap_or_default());
+            written.extend(pending.take().filter(|_| !packet.is_empty()).unwrap_or_default());
         }
         if marker == START_OF_SCAN {
             written.extend_from_slice(rest);
             return pending.is_none().then_some(written);
         }
-        if marker != APP1 || !data.starts_with(JPEG_PREFIX) {
+        let is_text = matches!(marker, APP1 | APP13 | COMMENT);
+        if !(is_text && (packet.is_empty() || data.starts_with(JPEG_PREFIX))) {
             written.extend_from_slice(segment);
         }
         rest = after;
@@ -102,11 +109,13 @@ fn in_webp(file: &[u8], packet: &[u8]) -> Option<Vec<u8>> {
         _ => return None,
     };
     let [width, height] = <[u32; 2]>::from(size(file)?).map(|side| (side - 1).to_le_bytes());
-    let header = [&[flags | HAS_XMP, 0, 0, 0], &width[..3], &height[..3]].concat();
+    let flags = if packet.is_empty() { flags & !(HAS_XMP | HAS_EXIF) } else { flags | HAS_XMP };
+    let header = [&[flags, 0, 0, 0], &width[..3], &height[..3]].concat();
     let others = webp_chunks(file).filter(|(kind, _)| !matches!(*kind, b"VP8X" | b"XMP "));
     let chunks = [(b"VP8X", &header[..])].into_iter().chain(others).chain([(b"XMP ", packet)]);
     let mut body = b"WEBP".to_vec();
-    for (kind, data) in chunks {
+    let is_removed = |kind| packet.is_empty() && [b"XMP ", b"EXIF"].contains(&kind);
+    for (kind, data) in chunks.filter(|(kind, _)| !is_removed(*kind)) {
         body.extend_from_slice(kind);
         body.extend(u32::try_from(data.len()).ok()?.to_le_bytes());
         body.extend_from_slice(data);

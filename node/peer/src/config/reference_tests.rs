@@ -44,11 +44,11 @@ fn cluster_settings() -> String {
     let weight = settings::field(&format!("{WEIGHT_PREFIX}tenant")).expect("tenants have weights");
     let mut fields = Vec::from_iter(settings::fields().copied());
     fields.push(*weight);
-    fields.extend(settings::LIST_FIELDS);
+    fields.extend(settings::list_fields().copied());
     fields.sort_by_key(|field| field.key);
     let mut text = format!("\n## Cluster settings\n\n{TABLE}");
     for field in fields {
-        if settings::LIST_FIELDS.contains(&field) {
+        if settings::list_fields().any(|list| *list == field) {
             text += &row(field.key, "empty", "text", field.about);
             continue;
         }

@@ -233,6 +233,7 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         marked: snapshot.marked.0,
         pools: snapshot.pools.iter().map(pool_to_proto).collect(),
         offers: snapshot.offers.iter().map(|job| job_bytes(*job)).collect(),
+        webhook_ids: snapshot.webhook_ids.iter().copied().map(job_bytes).collect(),
         served: snapshot.served.iter().map(queue_to_proto).collect(),
         ages: snapshot.ages.iter().map(ages_to_proto).collect(),
         setbacks: snapshot.setbacks.iter().map(setbacks_to_proto).collect(),
@@ -286,6 +287,7 @@ fn state_from_proto(
     state.fleet = Arc::new(fleet_from_proto(snapshot.fleet.unwrap_or_default()));
     state.pools = decode_all(snapshot.pools, pool_from_proto)?.into_iter().collect();
     state.offers = decode_all(snapshot.offers, |id| job("offers", &id))?.into_iter().collect();
+    state.webhook_ids = decode_all(snapshot.webhook_ids, |id| job("webhook_ids", &id))?;
     state.usage = usage_from_proto(snapshot.usage.unwrap_or_default());
     state.declined = decode_all(snapshot.declined, declined_from_proto)?.into_iter().collect();
     let references = snapshot.reference_models.into_iter();

@@ -20,7 +20,10 @@ impl State {
                 cluster.id = *id;
                 cluster.upgraded_at = if *is_upgraded { index } else { LogIndex(0) };
             }
-            ClusterChange::Restore(at_ms) => Arc::make_mut(&mut self.cluster).restored_ms = *at_ms,
+            ClusterChange::Restore(at_ms) => {
+                Arc::make_mut(&mut self.cluster).restored_ms = *at_ms;
+                self.repeat_unfinished_webhooks();
+            }
             ClusterChange::ReportSpace(node, space) => {
                 self.node(*node).ok_or(Refusal::UnknownNode)?;
                 self.record_space(*node, *space);

@@ -37,7 +37,11 @@ impl State {
             None => self.submit(index, submit)?,
         };
         if let Reply::Submitted { job, duplicate: false, .. } = reply {
-            self.set_webhook(job, Some(Webhook::new(target.clone(), index)));
+            let is_repeat = self.may_have_announced(job);
+            self.set_webhook(
+                job,
+                Some(Webhook { is_repeat, ..Webhook::new(target.clone(), index) }),
+            );
         }
         Ok(reply)
     }
@@ -60,7 +64,8 @@ impl State {
                 if !old.delivery.is_pending() {
                     self.check_webhook_room(&job.submit.tenant)?;
                 }
-                Webhook { requested_ms: set.at_ms, ..Webhook::new(old.target.clone(), index) }
+                let first = Webhook::new(old.target.clone(), index);
+                Webhook { requested_ms: set.at_ms, is_repeat: old.is_repeat, ..first }
             }
             delivery if old.delivery.is_pending() => {
                 Webhook { delivery, changed: index, ..old.clone() }
@@ -69,6 +74,15 @@ impl State {
         };
         self.set_webhook(set.job, Some(new));
         Ok(Reply::Done)
+    }
+
+    /// After a restore, each unfinished job may have ended already in the entries that were lost.
+    pub(super) fn repeat_unfinished_webhooks(&mut self) {
+        for (id, webhook) in self.webhooks.records.clone() {
+            if !self.indexed(&id).phase.is_terminal() {
+                self.set_webhook(id, Some(Webhook { is_repeat: true, ..webhook }));
+            }
+        }
     }
 
     fn check_allowed(&self, target: &Target) -> Result<(), Refusal> {

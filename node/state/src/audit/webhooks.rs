@@ -46,6 +46,9 @@ pub(super) fn check_step(
                 let is_named = (set.job, set.round, set.delivery) == (*id, old.round, new.delivery);
                 (id, is_named && old.target == new.target)
             }
+            (DiffItem::Update { new: (id, new), .. }, Command::ChangeCluster(_)) => {
+                (id, new.is_repeat && !after.indexed(id).phase.is_terminal())
+            }
             (DiffItem::Update { old: (id, _), .. }, _) => (id, false),
             (DiffItem::Remove(id, old), action) => {
                 let may_go = !old.delivery.is_pending() || matches!(action, Command::Delete(_));

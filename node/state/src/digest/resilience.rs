@@ -40,5 +40,6 @@ impl Encoder {
             out.list(*full_store_bytes, Encoder::number);
         });
         self.number(state.cluster.restored_ms);
+        self.list(state.webhooks.used_ids.iter(), |out, id| out.bytes(&id.to_bytes()));
     }
 }

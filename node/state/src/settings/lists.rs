@@ -4,17 +4,19 @@
 //! the versions, the history and the snapshot of all other settings.
 
 use super::labels::PRODUCER;
-use super::webhooks::{WEBHOOKS_ALLOW, WEBHOOKS_PUBLIC_URL, is_base_url};
+use super::webhooks::{SECRET_VERSIONS_PREFIX, WEBHOOKS_ALLOW, WEBHOOKS_PUBLIC_URL, is_base_url};
 use super::{Field, SettingChange, SettingValue, Settings};
 use crate::limits::{NAME_BYTES_MAX, SETTINGS_CHANGES_MAX};
-use crate::pools::is_pool_name;
+use crate::pools::{EVERY_TENANT, is_pool_name};
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU16;
 use std::sync::Arc;
 
 /// The setting that names the pool behind ComfyUI's routes at the root.
 pub const COMFY_POOL: &str = "comfy.pool";
 /// Precedes a pool's name in the setting that lists its tenants.
 pub const POOL_TENANTS_PREFIX: &str = "pools.tenants.";
+const LORA_TENANTS_PREFIX: &str = "loras.tenants.";
 /// Items of all lists together. Filled by operators; at the limit `SetSettings` is refused.
 pub(crate) const LIST_ITEMS_MAX: usize = 4_096;
 
@@ -36,7 +38,7 @@ const fn list(key: &'static str, about: &'static str) -> Field {
     Field { key, default: SettingValue::Flag(false), least: 0, most: 1, unit: "", about }
 }
 
-/// The rows of the list settings.
+/// The rows of the list settings up to feature level 25. [`list_fields`] has all.
 pub static LIST_FIELDS: [Field; 5] = [
     list(
         COMFY_POOL,
@@ -60,12 +62,27 @@ pub static LIST_FIELDS: [Field; 5] = [
     ),
 ];
 
+pub(super) static OF_LEVEL_26: [Field; 2] = [
+    list("loras.tenants.<lora>", "the tenants that may see and use the LoRA, or *; empty: all"),
+    list(
+        "webhooks.secret_versions.<tenant>",
+        "the versions of the tenant's secret that sign its webhooks, such as 1,2; empty: 1",
+    ),
+];
+
+/// Walks the rows of the list settings.
+pub fn list_fields() -> impl Iterator<Item = &'static Field> {
+    LIST_FIELDS.iter().chain(&OF_LEVEL_26)
+}
+
 /// Finds the row of a list setting.
 pub fn list_field(key: &str) -> Option<&'static Field> {
-    match key.strip_prefix(POOL_TENANTS_PREFIX) {
-        Some(pool) => is_pool_name(pool).then_some(&LIST_FIELDS[1]),
-        None => LIST_FIELDS.iter().find(|field| field.key == key),
-    }
+    let is_name = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains('=');
+    list_fields().find(|field| match field.key.split_once('<') {
+        Some((prefix, "pool>")) => key.strip_prefix(prefix).is_some_and(is_pool_name),
+        Some((prefix, _)) => key.strip_prefix(prefix).is_some_and(is_name),
+        None => field.key == key,
+    })
 }
 
 /// Splits the stored key of an item into its list's key and the item; `None` for any other key.
@@ -79,6 +96,9 @@ fn is_item(key: &str, item: &str) -> bool {
         COMFY_POOL => is_pool_name(item),
         WEBHOOKS_ALLOW | WEBHOOKS_PUBLIC_URL if !is_base_url(item) => false,
         PRODUCER if item.trim().is_empty() || item.contains(char::is_control) => false,
+        _ if key.starts_with(SECRET_VERSIONS_PREFIX) && item.parse::<NonZeroU16>().is_err() => {
+            false
+        }
         _ => (1..=NAME_BYTES_MAX).contains(&item.len()),
     }
 }
@@ -105,7 +125,7 @@ impl Settings {
         stored.map_while(|(stored, _)| stored.strip_prefix(&*prefix)).collect()
     }
 
-    /// Returns the lists by key; that of a pool only if it has items.
+    /// Returns the lists by key; that of a pool, LoRA or tenant only if it has items.
     pub fn lists(&self) -> Vec<ListSetting> {
         let empty = |key: &str| ListSetting {
             key: key.to_owned(),
@@ -113,7 +133,7 @@ impl Settings {
             field: list_field(key).expect("it is a list"),
             version: 0,
         };
-        let fixed = LIST_FIELDS.iter().filter(|field| !field.key.starts_with(POOL_TENANTS_PREFIX));
+        let fixed = list_fields().filter(|field| !field.key.contains('<'));
         let mut lists = BTreeMap::from_iter(fixed.map(|field| (field.key, empty(field.key))));
         for (stored, _, version) in self.stored() {
             let Some((key, item)) = list_item(stored) else { continue };
@@ -138,6 +158,7 @@ impl Settings {
                 COMFY_POOL => "the name of a pool",
                 PRODUCER => "a name or code",
                 WEBHOOKS_ALLOW | WEBHOOKS_PUBLIC_URL => "a short URL without a query or a wildcard",
+                _ if key.starts_with(SECRET_VERSIONS_PREFIX) => "a version from 1 to 65535",
                 _ => "the name of a tenant",
             };
             return Err(format!("{key}: expected {expected}, got {:?}", cut(item)));
@@ -163,11 +184,17 @@ impl Settings {
         self.list(COMFY_POOL).first().copied()
     }
 
-    /// Whether `pools.tenants.<pool>` has an item, without walking it; `None` if it is empty.
-    pub(crate) fn lists_pool_tenant(&self, pool: &str, item: &str) -> Option<bool> {
-        let prefix = format!("{POOL_TENANTS_PREFIX}{pool}=");
+    /// Whether a tenant may see and use the LoRA with exactly this name.
+    pub fn lora_admits(&self, name: &str, tenant: &str) -> bool {
+        self.admits(LORA_TENANTS_PREFIX, name, tenant).unwrap_or(true)
+    }
+
+    /// Whether the list of a pool or a LoRA admits a tenant, without walking it; `None` if it is empty.
+    pub(crate) fn admits(&self, prefix: &str, name: &str, tenant: &str) -> Option<bool> {
+        let prefix = format!("{prefix}{name}=");
         let (first, _) = self.values.get_next(prefix.as_str())?;
-        first.starts_with(&prefix).then(|| self.values.contains_key((prefix + item).as_str()))
+        let has = |item| self.values.contains_key(format!("{prefix}{item}").as_str());
+        first.starts_with(&prefix).then(|| has(tenant) || has(EVERY_TENANT))
     }
 
     /// Returns the setting `pools.tenants.<pool>`.

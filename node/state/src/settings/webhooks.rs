@@ -7,6 +7,7 @@ use crate::limits::WEBHOOKS_PENDING_MAX;
 pub const WEBHOOKS_ALLOW: &str = "webhooks.allow";
 /// The setting with the base of the links in a delivery.
 pub const WEBHOOKS_PUBLIC_URL: &str = "webhooks.public_url";
+pub(super) const SECRET_VERSIONS_PREFIX: &str = "webhooks.secret_versions.";
 
 pub(super) static TENANT_PENDING_MAX: Field = number(
     "webhooks.tenant_pending_max",
@@ -36,6 +37,14 @@ impl Settings {
     /// Returns `webhooks.public_url` without a trailing slash; empty if it is not set.
     pub fn webhooks_public_url(&self) -> &str {
         self.list(WEBHOOKS_PUBLIC_URL).first().map_or("", |url| url.trim_end_matches('/'))
+    }
+
+    /// Returns the versions of a tenant's secret that sign its webhooks, newest first.
+    pub fn webhook_secret_versions(&self, tenant: &str) -> Vec<u16> {
+        let items = self.list(&format!("{SECRET_VERSIONS_PREFIX}{tenant}"));
+        let mut versions = Vec::from_iter(items.iter().filter_map(|item| item.parse::<u16>().ok()));
+        versions.sort_by(|a, b| b.cmp(a));
+        if versions.is_empty() { vec![1] } else { versions }
     }
 
     pub(crate) fn webhooks_tenant_pending_max(&self) -> u64 {

@@ -106,7 +106,7 @@ impl State {
         self.engine_times.remove(&id);
         assert!(self.can_purge(&job));
         self.unindex(&job);
-        self.webhooks.records.remove(&id);
+        self.drop_webhook(id);
         if let Some(key) = TenantKey::of(&job.submit) {
             self.keys.disown(&key, id);
         }
@@ -115,15 +115,24 @@ impl State {
 
     /// Replaces a job's webhook, which decides whether the job is listed as purgeable.
     pub(crate) fn set_webhook(&mut self, id: JobId, webhook: Option<Webhook>) {
-        let job = self.jobs.get(&id).expect("a webhook's job exists");
-        self.lists.remove(job, &self.webhooks);
-        self.webhooks.unindex(job);
+        let job = self.jobs.get(&id).cloned().expect("a webhook's job exists");
+        self.lists.remove(&job, &self.webhooks);
+        self.webhooks.unindex(&job);
         match webhook {
-            Some(webhook) => self.webhooks.records.insert(id, webhook),
-            None => self.webhooks.records.remove(&id),
-        };
-        self.webhooks.index(job);
-        self.lists.insert(job, &self.webhooks);
+            Some(webhook) => drop(self.webhooks.records.insert(id, webhook)),
+            None => self.drop_webhook(id),
+        }
+        self.webhooks.index(&job);
+        self.lists.insert(&job, &self.webhooks);
+    }
+
+    fn drop_webhook(&mut self, id: JobId) {
+        if self.webhooks.records.remove(&id).is_some() && self.is_resilient() {
+            self.webhooks.used_ids.insert(id);
+        }
+        if self.webhooks.used_ids.len() > limits::WEBHOOK_IDS_MAX {
+            self.webhooks.used_ids.remove_min();
+        }
     }
 
     pub(crate) fn note_act(&mut self, record: TrailRecord) {

@@ -31,6 +31,7 @@ const summaries = new Map(
     pool_field_ignored: "已忽略池不支持的字段",
     pool_size_changed: "服务器返回的尺寸与请求的不同",
     output_not_labelled: "部分输出无法添加 AI 生成标识",
+    output_not_stripped: "部分输出的元数据无法移除，其中可能含有提示词",
     outputs_skipped: "ComfyUI 跳过了工作流的部分输出",
     file_not_returned: "工作流的某个节点未返回文件，其保存的内容仅在服务器上",
     previews_dropped: "结果中省略了工作流的部分预览图",

@@ -31,6 +31,7 @@ const settings: Record<string, string> = {
   "health.response_ms_max": "接受请求的平均用时超过此值时节点退出调度；0：不限",
   "health.response_window_s": "平均用时须持续超过 health.response_ms_max 多久",
   "health.slow_factor": "比同类节点慢此倍数的工作节点，仅在其他节点繁忙时获得任务；0：关闭",
+  "images.hide_prompts": "交付的图片和带签名的事件流中不含提示词、参数和工作流",
   "jobs.attempts_max": "失败多少次之后任务算作失败",
   "jobs.backoff_ms_base": "第一次失败后的等待时间，此后每次加倍；0：不等待",
   "jobs.backoff_ms_max": "失败后最长的等待时间，另加至多五分之一的随机时间",
@@ -41,6 +42,7 @@ const settings: Record<string, string> = {
   "labels.producer": "服务提供者的名称或编码，用于添加 GB 45438-2025 的隐式标识；需要开启 labels.generated",
   "limits.images_per_day": "此名称的 API 密钥每天（UTC）最多可请求的图片数；0：不限",
   "limits.jobs_per_minute": "此名称的 API 密钥每分钟最多可提交的任务数；0：不限",
+  "loras.tenants": "可查看和使用该 LoRA 的租户，或 *；留空：不限",
   "members.ephemeral_ttl_s": "临时工作节点失去响应多久后被移除",
   "models.allow_mixed": "允许每个节点使用自己配置的模型；相同的请求可能因此得到不同的图片",
   "models.slowdown_percent_max": "候选版本的试生成比稳定版本慢出此比例时回滚；0：从不",
@@ -63,11 +65,15 @@ const settings: Record<string, string> = {
   "uploads.tenant_mb_max": "一个租户的输入图片在一个节点上存储后的总大小；0：只受节点可用空间的限制",
   "webhooks.allow": "Webhook 可使用的 URL 前缀，例如 https://app.example.com/hooks；留空：全部禁止",
   "webhooks.public_url": "集群的 URL，用于 Webhook 正文中的链接；留空：链接只含路径",
+  "webhooks.secret_versions": "为该租户的 Webhook 签名的密钥版本，例如 1,2；留空：1",
   "webhooks.tenant_pending_max": "一个租户最多可有多少个 Webhook 尚待投递的任务，含未结束的任务",
 };
 
-/** Settings whose keys end in the name of a tenant, an API key or a pool. */
-const NAMED = ["queue.weight", "archive.keep", "limits.images_per_day", "limits.jobs_per_minute", "pools.tenants"];
+/** Settings whose keys end in the name of a tenant, an API key, a pool or a LoRA. */
+const NAMED = [
+  "queue.weight", "archive.keep", "limits.images_per_day", "limits.jobs_per_minute", "pools.tenants", "loras.tenants",
+  "webhooks.secret_versions",
+];
 
 const units: Record<string, string> = {
   attempts: "次",

@@ -2,16 +2,16 @@
 
 use super::Library;
 use crate::adapters::Adapters;
-use crate::beside;
 use crate::messages::{describe_unknown_lora, errors};
 use crate::models::not_stored;
 use crate::replica::level_needed;
+use crate::{RequestContext, beside};
 use atelier_adapters::lora::Lora;
 use atelier_engine::model_files::loras;
-use atelier_engine::text_to_image::{LORAS_MAX, lora_files_to_wire};
+use atelier_engine::text_to_image::{JobSpec, LORAS_MAX, lora_files_to_wire};
 use atelier_proto::client::v1 as wire;
 use atelier_state::registry::LoraFiles;
-use atelier_state::{State, features};
+use atelier_state::{State, Submit, features};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -28,10 +28,12 @@ impl Adapters {
     /// Sets the files of a job's LoRAs, replacing any that the client sent.
     ///
     /// # Errors
-    /// INVALID_ARGUMENT for an unknown name, FAILED_PRECONDITION below feature level 5.
+    /// INVALID_ARGUMENT for a name that is unknown or private to other tenants,
+    /// FAILED_PRECONDITION below feature level 5.
     pub(crate) async fn resolve_loras(
         &self,
         state: &State,
+        tenant: &str,
         asked: &mut [wire::Lora],
     ) -> Result<(), Status> {
         asked.iter_mut().for_each(|lora| lora.files = None);
@@ -42,7 +44,8 @@ impl Adapters {
         level_needed(state, features::LORAS, errors::loras_need_level)?;
         if state.features() >= features::MODEL_REGISTRY {
             for lora in asked {
-                lora.files = Some(lora_files_to_wire(self.lora_files(state, &lora.name).await?));
+                let files = self.lora_files(state, tenant, &lora.name).await?;
+                lora.files = Some(lora_files_to_wire(files));
             }
         } else {
             self.check_lora_names(asked).await?;
@@ -50,22 +53,47 @@ impl Adapters {
         Ok(())
     }
 
-    /// Lists the names that a job may use, in order.
+    /// Refuses the retry of a job with a LoRA that has since become private to other tenants.
+    pub(crate) async fn check_retry(
+        &self,
+        context: &RequestContext,
+        submit: &Submit,
+    ) -> Result<(), Status> {
+        let Ok(spec) = JobSpec::decode(&submit.kind, &submit.parameters) else { return Ok(()) };
+        for lora in &spec.loras {
+            self.replica.freshen(context).await?;
+            let state = self.replica.state();
+            let all = self.lora_names(&state).await;
+
+            // A job keeps a LoRA that was removed.
+            if loras::resolve(&lora.name, &all).is_ok() {
+                find(&lora.name, &admitted(&state, &submit.tenant, all))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the names of all tenants' LoRAs, in order.
     pub(crate) async fn lora_names(&self, state: &State) -> Vec<String> {
         names(state, self.library(false).await)
     }
 
-    async fn lora_files(&self, state: &State, name: &str) -> Result<LoraFiles, Status> {
-        if let Some(files) = state.registry().lora(name) {
+    async fn lora_files(
+        &self,
+        state: &State,
+        tenant: &str,
+        name: &str,
+    ) -> Result<LoraFiles, Status> {
+        if let Some(files) = state.registry().lora(name)
+            && state.settings().lora_admits(name, tenant)
+        {
             return Ok(files);
         }
-        let mut known = self.lora_names(state).await;
+        let mut known = admitted(state, tenant, self.lora_names(state).await);
         if loras::resolve(name, &known).is_err() {
-            known = names(state, self.refreshed_library().await);
+            known = admitted(state, tenant, names(state, self.refreshed_library().await));
         }
-        let found = loras::resolve(name, &known).map_err(|error| {
-            describe_unknown_lora(name, &error, &known).status(Code::InvalidArgument)
-        })?;
+        let found = find(name, &known)?;
         match state.registry().lora(&known[found]) {
             Some(files) => Ok(files),
             None => self.import_lora(state, &known[found]).await,
@@ -99,15 +127,21 @@ impl Adapters {
     /// Checks names below feature level 8. If no engine responds, the worker checks them.
     async fn check_lora_names(&self, asked: &[wire::Lora]) -> Result<(), Status> {
         let drawer = self.drawer().await;
-        let unknown = asked.iter().find_map(|lora| {
-            let error = loras::resolve(&lora.name, &drawer.loras).err()?;
-            Some(describe_unknown_lora(&lora.name, &error, &drawer.loras))
-        });
-        match unknown {
-            Some(unknown) if drawer.steps > 0 => Err(unknown.status(Code::InvalidArgument)),
-            _ => Ok(()),
+        match drawer.steps {
+            0 => Ok(()),
+            _ => asked.iter().try_for_each(|lora| find(&lora.name, &drawer.loras).map(drop)),
         }
     }
+}
+
+fn find(name: &str, known: &[String]) -> Result<usize, Status> {
+    loras::resolve(name, known)
+        .map_err(|error| describe_unknown_lora(name, &error, known).status(Code::InvalidArgument))
+}
+
+fn admitted(state: &State, tenant: &str, mut names: Vec<String>) -> Vec<String> {
+    names.retain(|name| state.settings().lora_admits(name, tenant));
+    names
 }
 
 fn names(state: &State, library: Library) -> Vec<String> {
