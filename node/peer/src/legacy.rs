@@ -44,11 +44,10 @@ pub mod backup {
 pub(crate) mod in_peer {
     use crate::config::Config;
     use crate::peer::{
-        Instruments, Listeners, NodeEnd, Outside, Overrides, Peer, Place, RunError, Signals,
-        StartError, WorkerSetup, restore_all, run_node, run_worker,
+        Instruments, NodeEnd, Place, RunError, Signals, WorkerSetup, restore_all, run_node,
+        run_worker,
     };
     use atelier_backup::{Backup, Restoration, RestoreError, Restored};
-    use atelier_ports::Line;
 
     pub use atelier_net::grpc_server::grpc_server;
 
@@ -82,20 +81,6 @@ pub(crate) mod in_peer {
     ) -> Result<Restored, RestoreError> {
         let Restoration { cluster, contents } = restore_all(backup, config, now_ms, chance).await?;
         Ok(Restored { cluster, pictures: contents.pictures })
-    }
-
-    impl Peer {
-        /// Superseded by [`Peer::start_with`].
-        #[doc(hidden)]
-        pub async fn start_with_upstream(
-            config: &Config,
-            outside: Outside,
-            listeners: Option<Listeners>,
-            line: Option<Line>,
-        ) -> Result<Peer, StartError> {
-            let overrides = Overrides { upstream: line, ..Overrides::default() };
-            Peer::start_with(config, outside, listeners, overrides).await
-        }
     }
 }
 

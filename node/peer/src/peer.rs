@@ -26,6 +26,7 @@ mod first_start;
 mod founding;
 mod gateway;
 mod grpc_health;
+mod legacy;
 mod liveness_probe;
 mod loops;
 mod models;
@@ -95,6 +96,7 @@ pub struct Peer {
     awaited: Arc<AwaitedJobs>,
     given_up: watch::Receiver<Option<String>>,
     liveness: Arc<LivenessTable>,
+    leader: atelier_api::Leader,
     shutdown: Shutdown,
     shutdown_sockets_ms: u64,
     servers: Servers,
@@ -103,23 +105,12 @@ pub struct Peer {
 impl Peer {
     /// Starts everything, and forms the cluster where that is this peer's part. It returns before the
     /// peer is ready: see [`Peer::ready`]. Without listeners it is reached by its
-    /// [`Peer::routes`] alone, and Raft runs on the threads of whoever starts it.
+    /// [`Peer::routes`] alone, and Raft runs on the threads of whoever starts it. `overrides`
+    /// replaces some defaults.
     ///
     /// # Errors
     /// As the variants of [`StartError`] say. An ephemeral worker is no peer, and is refused:
-    /// [`run`] starts one.
-    pub async fn start(
-        config: &Config,
-        outside: Outside,
-        listeners: Option<Listeners>,
-    ) -> Result<Peer, StartError> {
-        Peer::start_with(config, outside, listeners, Overrides::default()).await
-    }
-
-    /// As [`Peer::start`]. `overrides` replaces some defaults.
-    ///
-    /// # Errors
-    /// As [`Peer::start`].
+    /// [`run_worker`] starts one.
     pub async fn start_with(
         config: &Config,
         mut outside: Outside,
@@ -163,6 +154,7 @@ impl Peer {
         shared.start_address_change();
 
         Ok(Peer {
+            leader: shared.way_to_leader(),
             tasks: shared.tasks,
             raft: shared.raft,
             clock: shared.outside.clock,

@@ -232,8 +232,8 @@ fn check_permanent(config: &Config) -> Result<(), OriginError> {
     if !config.ephemeral {
         return Ok(());
     }
-    let reason = "an ephemeral worker is not a Raft member, so `Peer::start` cannot start it; call \
-                  `atelier_peer::peer::run` instead";
+    let reason = "an ephemeral worker is not a Raft member, so it cannot be started as one; call \
+                  `atelier_peer::peer::run_worker` instead";
     Err(OriginError::NotLetIn { through: config.join_url(), reason: reason.to_owned() })
 }
 

@@ -87,7 +87,7 @@ pub async fn run_node(
 
     let start = async {
         let outside = Outside { instruments, ..Outside::open(&config, engine).await? };
-        Peer::start(&config, outside, Some(listeners)).await
+        Peer::start_with(&config, outside, Some(listeners), super::Overrides::default()).await
     };
     let peer = tokio::select! {
         peer = start => peer?,

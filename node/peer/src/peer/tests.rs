@@ -461,10 +461,37 @@ async fn http_calls_are_held_while_the_leader_leaves() {
     }
 }
 
-#[tokio::test]
-async fn an_ephemeral_worker_is_not_started_as_a_member() {
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ephemeral_configuration_runs_jobs_as_a_learner_that_leaves_when_it_stops() {
     let data = tempfile::tempdir().expect("a directory");
-    let config = Config { ephemeral: true, ..config(0, data.path(), Vec::new()) };
+    let (voter_sockets, worker_sockets) = (listeners().await, listeners().await);
+    let [voter_url, worker_url] = [&voter_sockets, &worker_sockets]
+        .map(|it| format!("http://{}", it.grpc.local_addr().expect("it is bound")));
+    let mut voter = config(1, data.path(), vec![Member { id: 1, address: voter_url.clone() }]);
+    (voter.cluster_token, voter.engine.enabled) = (access::TOKEN.to_owned(), false);
+    let voter = start(voter, voter_sockets).await;
+    ready(&voter).await;
+
+    let mut worker = config(0, data.path(), Vec::new());
+    (worker.ephemeral, worker.join_through) = (true, voter_url);
+    (worker.cluster_token, worker.listen.advertise) = (access::TOKEN.to_owned(), worker_url);
+    let worker = start(worker, worker_sockets).await;
+    ready(&worker).await;
+    let (job, _) = watched(&voter, &submit(&voter, 1).await).await;
+    let mut status = voter.peer.raft().status();
+    assert_eq!(job.phase(), wire::Phase::Succeeded);
+    assert_eq!(status.borrow().learners, [NodeId(job.node)].into());
+
+    worker.peer.stop().await;
+    let left = tokio::time::timeout(SOON, status.wait_for(|it| it.learners.is_empty()));
+    drop(left.await.expect("it has left").expect("the voter runs"));
+}
+
+#[tokio::test]
+async fn an_ephemeral_learner_without_a_certificate_is_told_how_to_join_with_tls() {
+    let data = tempfile::tempdir().expect("a directory");
+    let config =
+        Config { ephemeral: true, joins_with_tls: true, ..config(0, data.path(), Vec::new()) };
     let outside = Outside::open(&config, None).await.expect("a new directory opens");
     let refused = Peer::start(&config, outside, None).await.err().expect("it is refused");
     assert!(refused.to_string().contains("atelier_peer::peer::run"), "{refused}");
