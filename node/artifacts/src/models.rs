@@ -21,6 +21,7 @@ mod import;
 mod incoming;
 mod library;
 mod locks;
+mod offers;
 mod origin;
 mod pace;
 mod partial;
@@ -45,8 +46,8 @@ use atelier_ports::blobs::BlobStore;
 use atelier_ports::model_store::{LocalModel, ModelStore, ModelStoreError};
 use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, RaftStatus, tasks};
-use atelier_state::State;
 use atelier_state::registry::{Blob, Manifest, StorageFaultKind};
+use atelier_state::{NodeId, State};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,6 +85,8 @@ pub struct Models {
     library: Arc<library::Library>,
     /// The last listing of all members' libraries, with its time.
     libraries: tokio::sync::Mutex<Option<(Duration, import::Libraries)>>,
+    /// The folders of the workers that are attached to this node.
+    offers: Mutex<BTreeMap<NodeId, offers::Offer>>,
     /// Held while a file is fetched, so that concurrent fetches share the work.
     fetching: locks::Locks,
     pieces_in_flight: Semaphore,
@@ -109,6 +112,7 @@ impl Models {
             store: Arc::new(store::Store::new(directory, parts.clock.clone())),
             library: Arc::new(library),
             libraries: tokio::sync::Mutex::default(),
+            offers: Mutex::default(),
             fetching: locks::Locks::default(),
             pieces_in_flight: Semaphore::new(fetch::PIECES_IN_FLIGHT),
             pace: pace::Pace::default(),

@@ -216,7 +216,8 @@ impl RemoteWorker {
         };
         let session = Session::new(remote.clone(), options.addresses, enrolled).run();
         let (models, shutdown) = (parts.models.clone(), CancellationToken::new());
-        let work = work(remote.clone(), parts, settings, options.grace, shutdown.clone());
+        let has_key = matches!(options.credential, Credential::Key(_));
+        let work = work(remote.clone(), parts, settings, options.grace, has_key, shutdown.clone());
 
         let failures = tasks::Failures::default();
         let session = failures.report_panic("session", Box::pin(session));
@@ -338,6 +339,7 @@ async fn work(
     parts: WorkerParts,
     settings: SupervisorSettings,
     grace: Duration,
+    has_key: bool,
     shutdown: CancellationToken,
 ) {
     let WorkerParts { clock, entropy, engine, models, traces, census, .. } = parts;
@@ -355,7 +357,8 @@ async fn work(
     });
     let models = async {
         if let Some(loops) = &loops {
-            tokio::join!(loops.run(), stores.collect_job_files(&*clock));
+            let offers = stores.offer_loras(&remote, has_key);
+            tokio::join!(loops.run(), stores.collect_job_files(&*clock), offers);
         }
         pending::<()>().await;
     };

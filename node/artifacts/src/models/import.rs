@@ -1,4 +1,4 @@
-//! Lists the members' `loras/` folders, and copies LoRAs from them into the store.
+//! Lists the `loras/` folders of members and workers, and copies LoRAs from them into the store.
 //!
 //! They are copied, not borrowed, so that a job keeps its LoRA when the file is replaced.
 
@@ -9,7 +9,9 @@ use super::peers::{Peer, QUERY_TIMEOUT};
 use super::service::lora_from_wire;
 use super::{Models, blocking, unavailable};
 use atelier_ports::model_store::ModelStoreError;
-use atelier_proto::peer::v1::{ImportLoraRequest, LibraryEntry, ListLibraryRequest};
+use atelier_proto::peer::v1::{
+    ImportLoraRequest, LibraryEntry, ListLibraryReply, ListLibraryRequest,
+};
 use atelier_proto::pieces;
 use atelier_state::registry::{Blob, LoraFiles, StorageFaultKind};
 use atelier_state::roster::NodeId;
@@ -24,12 +26,13 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 /// For a peer to hash and copy a LoRA.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Each LoRA's length, and the members that have a LoRA of that name.
+/// Each LoRA's length, and the members or else the workers that have a LoRA of that name.
 pub(super) type Libraries = BTreeMap<String, (u64, BTreeSet<NodeId>)>;
 
 impl Models {
     /// Lists the LoRAs in `loras/` of all members that respond in time, each with its length and
-    /// the members that have it. Cached for a few seconds, unless `refresh` is set.
+    /// the members that have it, and those that only workers offer. Cached for a few seconds, unless
+    /// `refresh` is set.
     pub async fn library(&self, refresh: bool) -> BTreeMap<String, (u64, BTreeSet<NodeId>)> {
         // A refresh may take seconds, during which others use the cache.
         let refreshed = if refresh { Some(self.list_libraries(true).await) } else { None };
@@ -50,23 +53,36 @@ impl Models {
         let ask = |mut peer: Peer| async move {
             let request = ListLibraryRequest { cluster: self.parts.cluster.clone(), refresh };
             let reply = self.call(&peer.address, timeout, peer.files.list_library(request)).await;
-            (peer.node, reply.unwrap_or_default().loras)
+            (peer.node, reply.unwrap_or_default())
         };
         let others = join_all(self.peers().into_iter().map(ask));
-        let (own, others) = join(self.own_entries(refresh), others).await;
-        let mut libraries = Libraries::new();
-        for (node, entries) in std::iter::once((self.own_id(), own)).chain(others) {
-            for LibraryEntry { name, bytes } in entries {
+        let (own, others) = join(self.own_listing(refresh), others).await;
+        let (mut libraries, mut offered) = (Libraries::new(), Vec::new());
+        for (node, listing) in std::iter::once((self.own_id(), own)).chain(others) {
+            for LibraryEntry { name, bytes } in listing.loras {
                 libraries.entry(name).or_insert((bytes, BTreeSet::new())).1.insert(node);
             }
+            offered.extend(listing.offered);
+        }
+
+        // A job may name a LoRA by the end of its name, in any case. A worker must neither change
+        // what such a name means, nor make it ambiguous.
+        let state = self.view.state();
+        let registered = state.registry().named_loras().map(|(name, _)| name);
+        let taken: BTreeSet<_> =
+            libraries.keys().map(String::as_str).chain(registered).map(short_name).collect();
+        for lora in offered.into_iter().filter(|lora| !taken.contains(&short_name(&lora.name))) {
+            let (_, workers) = libraries.entry(lora.name).or_insert((lora.bytes, BTreeSet::new()));
+            workers.insert(NodeId(lora.worker));
         }
         libraries
     }
 
-    pub(super) async fn own_entries(&self, refresh: bool) -> Vec<LibraryEntry> {
+    pub(super) async fn own_listing(&self, refresh: bool) -> ListLibraryReply {
         let listing = self.library.listing(refresh).await;
         let entries = listing.iter().map(|(name, entry)| (name.clone(), entry.weights.bytes));
-        entries.map(|(name, bytes)| LibraryEntry { name, bytes }).collect()
+        let loras = entries.map(|(name, bytes)| LibraryEntry { name, bytes }).collect();
+        ListLibraryReply { loras, offered: self.offered() }
     }
 
     /// Lists the names in this node's `loras/`, without asking peers. Cached for a few seconds.
@@ -75,7 +91,7 @@ impl Models {
     }
 
     /// Stores and [replicates](Models::replicate) the LoRA with exactly this name: from this
-    /// node's `loras/`, or else from a member that has it.
+    /// node's `loras/`, or else from a member or a worker that has it.
     ///
     /// # Errors
     /// The disk fails or is too full, or no member can provide the LoRA.
@@ -96,9 +112,17 @@ impl Models {
         mut error: ModelStoreError,
     ) -> Result<LoraFiles, ModelStoreError> {
         let (_, holders) = self.library(false).await.remove(name).unwrap_or_default();
-        for mut peer in self.peers().into_iter().filter(|peer| holders.contains(&peer.node)) {
+        let worker = holders.first().copied().filter(|node| self.view.state().is_ephemeral(*node));
+        if let Some(worker) = worker.filter(|worker| self.offers.lock().contains_key(worker)) {
+            return self.import_offered(worker, name).await;
+        }
+
+        // A worker may be attached to any peer.
+        let may_have_it = |peer: &Peer| worker.is_some() || holders.contains(&peer.node);
+        for mut peer in self.peers().into_iter().filter(may_have_it) {
             let (cluster, name) = (self.parts.cluster.clone(), name.to_owned());
-            let request = peer.files.import_lora(ImportLoraRequest { cluster, name });
+            let worker = worker.map(|worker| worker.0);
+            let request = peer.files.import_lora(ImportLoraRequest { cluster, name, worker });
             match self.call(&peer.address, IMPORT_TIMEOUT, request).await.and_then(lora_from_wire) {
                 Ok(files) => return Ok(files),
                 Err(status) => {
@@ -175,6 +199,10 @@ impl Models {
         }
         Ok(())
     }
+}
+
+fn short_name(name: &str) -> String {
+    name.rsplit('/').next().unwrap_or(name).to_lowercase()
 }
 
 fn files_of_length(listing: &BTreeMap<String, Entry>, bytes: u64) -> Vec<PathBuf> {

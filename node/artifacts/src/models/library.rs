@@ -6,6 +6,7 @@ use atelier_engine::model_files::{ModelFile, ModelFiles};
 use atelier_files::atomic::{self, Durability};
 use atelier_ports::Clock;
 use atelier_ports::mount::Mount;
+use atelier_state::registry::LoraFiles;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -159,9 +160,16 @@ impl Library {
         .await
     }
 
+    /// Returns a LoRA's files if they are unchanged since they were hashed. It blocks.
+    pub(super) fn hashed_files(&self, entry: &Entry) -> Option<LoraFiles> {
+        let blobs = entry.files().map(|file| Some(self.cached_hash(&file.path)?.blob));
+        let blobs: Vec<_> = blobs.collect::<Option<_>>()?;
+        Some(LoraFiles { weights: blobs[0], config: blobs.get(1).copied() })
+    }
+
     fn cached_hash(&self, path: &Path) -> Option<Hashed> {
-        let stamp = self.reader(path).stamp().ok()?;
-        self.hashed.lock().get(path).filter(|hashed| hashed.stamp == stamp).cloned()
+        let hashed = self.hashed.lock().get(path).cloned()?;
+        (self.reader(path).stamp().ok()? == hashed.stamp).then_some(hashed)
     }
 
     pub(super) fn forget_hash(&self, path: &Path) {

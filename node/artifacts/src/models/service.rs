@@ -8,6 +8,7 @@ use atelier_proto::peer::v1 as wire;
 use atelier_proto::peer::v1::files_client::FilesClient;
 use atelier_proto::peer::v1::files_server::{Files, FilesServer};
 use atelier_proto::pieces;
+use atelier_state::NodeId;
 use atelier_state::job::Digest;
 use atelier_state::registry::{Blob, LoraFiles, StorageFaultKind};
 use std::sync::Arc;
@@ -155,18 +156,20 @@ impl Files for FilesService {
         request: Request<wire::ListLibraryRequest>,
     ) -> Result<Response<wire::ListLibraryReply>, Status> {
         let wire::ListLibraryRequest { cluster, refresh } = request.into_inner();
-        let loras = self.models_for(&cluster)?.own_entries(refresh).await;
-        Ok(Response::new(wire::ListLibraryReply { loras }))
+        Ok(Response::new(self.models_for(&cluster)?.own_listing(refresh).await))
     }
 
     async fn import_lora(
         &self,
         request: Request<wire::ImportLoraRequest>,
     ) -> Result<Response<wire::LoraFiles>, Status> {
-        let wire::ImportLoraRequest { cluster, name } = request.into_inner();
-        let files = self.models_for(&cluster)?.import_own(&name).await.map_err(status_of)?;
-        let (weights, config) = (Some(blob_to_wire(files.weights)), files.config.map(blob_to_wire));
-        Ok(Response::new(wire::LoraFiles { weights, config }))
+        let wire::ImportLoraRequest { cluster, name, worker } = request.into_inner();
+        let models = self.models_for(&cluster)?;
+        let files = match worker {
+            Some(worker) => models.import_offered(NodeId(worker), &name).await,
+            None => models.import_own(&name).await,
+        };
+        Ok(Response::new(lora_to_wire(files.map_err(status_of)?)))
     }
 
     async fn read_lora(
@@ -188,6 +191,11 @@ pub(crate) fn blob_from_wire(blob: Option<wire::Blob>) -> Result<Blob, Status> {
         Status::invalid_argument(format!("expected a digest of 32 bytes, got {}", digest.len()))
     })?;
     Ok(Blob { digest: Digest(digest), bytes })
+}
+
+pub(super) fn lora_to_wire(files: LoraFiles) -> wire::LoraFiles {
+    let (weights, config) = (Some(blob_to_wire(files.weights)), files.config.map(blob_to_wire));
+    wire::LoraFiles { weights, config }
 }
 
 pub(super) fn lora_from_wire(files: wire::LoraFiles) -> Result<LoraFiles, Status> {

@@ -21,6 +21,8 @@ use tonic::{Response, Status};
 /// apart from the model cache, and can be deleted without knowing the cluster.
 const JOB_FOLDER: &str = "jobs";
 const COLLECT_EVERY: Duration = Duration::from_secs(3600);
+/// The pause between two offers of `loras/`. Each LoRA adds a millisecond, which limits the traffic.
+const OFFER_EVERY: Duration = Duration::from_secs(1);
 /// They take about ten seconds, which outlasts a restart of the node.
 const TRIES: u32 = 10;
 /// The slowest disk that is waited for while a node fetches or hashes a file.
@@ -33,15 +35,19 @@ pub(super) struct Stores {
     pub(super) of_jobs: Option<Arc<dyn ModelStore>>,
     /// The same as `of_jobs`, if that is a folder.
     job_folder: Option<Arc<Models>>,
+    /// The same for `of_versions`, which knows where `loras/` is.
+    version_folder: Option<Arc<Models>>,
 }
 
 impl Stores {
     pub(super) fn open(files: ModelFiles, remote: &Arc<Remote>) -> Stores {
         match files {
             ModelFiles::None => Stores::default(),
-            ModelFiles::Custom(store) => {
-                Stores { of_versions: Some(store.clone()), of_jobs: Some(store), job_folder: None }
-            }
+            ModelFiles::Custom(store) => Stores {
+                of_versions: Some(store.clone()),
+                of_jobs: Some(store),
+                ..Stores::default()
+            },
             ModelFiles::Directory { store, configured } => {
                 let open = |directory| {
                     let clock = remote.clock.clone();
@@ -51,8 +57,13 @@ impl Stores {
                 jobs.take_space_from(&jobs);
                 versions.take_space_from(&jobs);
 
-                let job_folder = Some(jobs.clone());
-                Stores { of_versions: Some(versions), of_jobs: Some(jobs), job_folder }
+                let (job_folder, version_folder) = (Some(jobs.clone()), Some(versions.clone()));
+                Stores {
+                    of_versions: Some(versions),
+                    of_jobs: Some(jobs),
+                    job_folder,
+                    version_folder,
+                }
             }
         }
     }
@@ -63,6 +74,35 @@ impl Stores {
         loop {
             clock.sleep(COLLECT_EVERY).await;
             folder.collect_unused().await;
+        }
+    }
+
+    /// Offers `loras/` to the cluster and uploads what jobs name, until it is dropped. A key only
+    /// allows running jobs, so its worker offers nothing.
+    pub(super) async fn offer_loras(&self, remote: &Remote, has_key: bool) {
+        let Some(folder) = &self.version_folder else { return };
+        let mut previous_count = 0;
+        loop {
+            let offer = folder.own_offer().await;
+            let count = offer.len();
+            if count > 0 && has_key {
+                return tracing::warn!(
+                    "a worker token cannot offer the LoRAs in loras/; use `atelier lora add`"
+                );
+            }
+
+            if count > 0 || previous_count > 0 {
+                let message = pb::BeginFileRequest { offer, ..Default::default() };
+                let reply = remote.call_for_file(0, message, begin_file).await;
+                for name in reply.unwrap_or_default().wanted {
+                    if let Err(error) = folder.upload_lora(&name).await {
+                        tracing::warn!(name, %error, "cannot upload a LoRA");
+                    }
+                }
+            }
+
+            previous_count = count;
+            remote.clock.sleep(OFFER_EVERY + Duration::from_millis(count as u64)).await;
         }
     }
 }
@@ -116,11 +156,11 @@ impl Origin for Remote {
     }
 
     fn begin_file(&self, file: Blob, outline: Bytes) -> BoxFuture<'_, Result<Vec<u32>, Status>> {
-        let message = pb::BeginFileRequest { file: Some(to_wire(file)), outline };
-        let begin = |mut client: Client, message: pb::BeginFileRequest| async move {
-            client.begin_file(message).await
-        };
-        Box::pin(async move { Ok(self.call_for_file(file.bytes, message, begin).await?.missing) })
+        let message =
+            pb::BeginFileRequest { file: Some(to_wire(file)), outline, offer: Vec::new() };
+        Box::pin(
+            async move { Ok(self.call_for_file(file.bytes, message, begin_file).await?.missing) },
+        )
     }
 
     fn put_piece(&self, file: Blob, piece: u32, data: Bytes) -> BoxFuture<'_, Result<(), Status>> {
@@ -138,6 +178,13 @@ impl Origin for Remote {
         };
         Box::pin(async move { self.call_for_file(0, message, finish).await.map(drop) })
     }
+}
+
+async fn begin_file(
+    mut client: Client,
+    message: pb::BeginFileRequest,
+) -> Result<Response<pb::BeginFileReply>, Status> {
+    client.begin_file(message).await
 }
 
 fn to_wire(file: Blob) -> pb::Blob {

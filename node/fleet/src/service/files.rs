@@ -1,4 +1,5 @@
-//! Decides which model files a worker may read, and receives a cluster's first model.
+//! Decides which model files a worker may read, and receives a cluster's first model and the
+//! LoRAs of a worker's folder.
 
 use super::{Service, invalid};
 use atelier_artifacts::models::{Models, UploadError};
@@ -24,11 +25,20 @@ impl Service {
 
     pub(super) async fn begin_file(
         &self,
+        worker: NodeId,
         request: pb::BeginFileRequest,
     ) -> Result<pb::BeginFileReply, Status> {
+        if request.file.is_none() {
+            // The end of a session withdraws the offer, under the same lock.
+            let sessions = self.sessions.lock();
+            let offer = if sessions.contains_key(&worker) { request.offer } else { Vec::new() };
+            let wanted = Vec::from_iter(self.models()?.set_offer(worker, offer));
+            return Ok(pb::BeginFileReply { missing: Vec::new(), wanted });
+        }
+
         let (models, file) = (self.models_to_write()?, blob_from_wire(request.file.as_ref())?);
         let missing = models.begin_upload(vec![(file, request.outline)]).await;
-        Ok(pb::BeginFileReply { missing: missing.map_err(status_of)?.concat() })
+        Ok(pb::BeginFileReply { missing: missing.map_err(status_of)?.concat(), wanted: Vec::new() })
     }
 
     pub(super) async fn put_file_piece(
@@ -55,7 +65,7 @@ impl Service {
 
     /// The gate has checked the node credential.
     fn models_to_write(&self) -> Result<&Arc<Models>, Status> {
-        if self.state().registry().active.is_some() {
+        if self.state().registry().active.is_some() && !self.models()?.has_offers() {
             return Err(Status::permission_denied(
                 "the cluster has a model already; add another with `atelier model add`",
             ));

@@ -98,7 +98,8 @@ impl Workers for Handlers {
         &self,
         request: Request<pb::BeginFileRequest>,
     ) -> Reply<pb::BeginFileReply> {
-        self.0.begin_file(request.into_inner()).await.map(Response::new)
+        let (account, request) = of_worker(request);
+        self.0.begin_file(account.identity.node, request).await.map(Response::new)
     }
 
     async fn put_file_piece(

@@ -145,6 +145,9 @@ impl Conversation {
         let mut sessions = self.service.sessions.lock();
         if sessions.get(&worker).is_some_and(|current| Arc::ptr_eq(current, &session)) {
             sessions.remove(&worker);
+            if let Some(models) = &self.service.parts.models {
+                models.set_offer(worker, Vec::new());
+            }
             let last =
                 pb::RelayedHeartbeat { node: worker.0, detached: true, ..Default::default() };
             self.service.parts.liveness.relay(last);

@@ -13,6 +13,7 @@ mod restore;
 mod sites;
 mod upgrade;
 mod webhooks;
+mod worker_loras;
 mod workers;
 
 use atelier_testing::{Model, Production, Ran, eventually};

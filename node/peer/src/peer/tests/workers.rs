@@ -304,8 +304,9 @@ impl Worker {
     /// Uploads a file of one piece.
     async fn upload(&self, data: &[u8]) -> Result<(), Status> {
         let (mut client, outline) = (self.client.clone(), digest(data).0.to_vec().into());
-        let begun =
-            client.begin_file(pb::BeginFileRequest { file: wire_file(data), outline }).await?;
+        let begun = client
+            .begin_file(pb::BeginFileRequest { file: wire_file(data), outline, offer: Vec::new() })
+            .await?;
         for piece in begun.into_inner().missing {
             let (file, data) = (wire_file(data), data.to_vec().into());
             client.put_file_piece(pb::PutFilePieceRequest { file, piece, data }).await?;
