@@ -96,6 +96,14 @@ impl JobInfo {
         }
     }
 
+    /// Returns the name of each artifact's object in the bucket, below `storage.url`.
+    ///
+    /// They are known once the job is archived and the node can read the bucket, and only to
+    /// [`Client::job_info`] and the list of kept jobs.
+    pub fn objects(&self) -> &[String] {
+        &self.wire.objects
+    }
+
     /// Returns its webhook. A watch ends before the delivery; [`Client::job_info`] shows it.
     pub fn webhook(&self) -> Option<WebhookInfo> {
         WebhookInfo::of(&self.wire)

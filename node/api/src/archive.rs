@@ -23,6 +23,7 @@ use atelier_state::{
     Archive as KeepState, Command, Digest, JobId, LogIndex, Phase, SetArchive, State, Submit,
     features,
 };
+use atelier_workflow::media;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +31,8 @@ use tonic::{Code, Status};
 
 /// How long a client waits for an image of a purged job.
 const IMAGE_READ_MAX: Duration = Duration::from_secs(8);
+/// How long a job's reader waits for the names of its objects.
+const OBJECTS_READ_MAX: Duration = Duration::from_secs(3);
 /// The largest image that can be starred before its size in bytes is known.
 const STAR_IN_ADVANCE_PIXELS_MAX: u64 = 2_048 * 2_048;
 
@@ -64,7 +67,7 @@ impl Archive {
             self.replica.freshen(context).await?;
             let found = self.job(context, &request.job_id).await?;
             if found.archive() == wire::ArchiveState::Archived {
-                return Ok(found);
+                return Ok(self.with_objects(found).await);
             }
             let archive = if request.undo { KeepState::NotKept } else { KeepState::Pending };
             let job = (convert::job_id(&request.job_id)?, LogIndex(found.log_index));
@@ -151,6 +154,23 @@ impl Archive {
         let what = format!("keeping job {id}");
         let (index, _) = self.replica.propose(command, context.deadline, &what).await?;
         self.replica.show(index, &what).await
+    }
+
+    /// Adds the names of an archived job's objects. A failing storage must not fail the read of a
+    /// job that the state has, so they are then left out.
+    pub(crate) async fn with_objects(&self, job: wire::Job) -> wire::Job {
+        let Some(folder) = self.folder(&job).await else { return job };
+        let name = |(at, file): (usize, &wire::Artifact)| {
+            format!("{folder}/{at}.{}", media::extension(&file.media_type))
+        };
+        wire::Job { objects: job.artifacts.iter().enumerate().map(name).collect(), ..job }
+    }
+
+    async fn folder(&self, job: &wire::Job) -> Option<String> {
+        let is_archived = job.archive() == wire::ArchiveState::Archived;
+        let archive = self.archiver.as_ref().filter(|_| is_archived)?;
+        let folder = archive.folder(job.job_id.parse().ok()?, LogIndex(job.log_index), &job.tenant);
+        self.clock.timeout(OBJECTS_READ_MAX, folder).await?.ok()?
     }
 
     /// Reads a job that the state does not have from the archive.

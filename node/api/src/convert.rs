@@ -332,6 +332,7 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
         webhook: String::new(),
         webhook_state: String::new(),
         webhook_error: String::new(),
+        objects: Vec::new(),
         archive: i32::from(match job.archive {
             Archive::NotKept => wire::ArchiveState::Unspecified,
             Archive::Pending => wire::ArchiveState::Pending,

@@ -92,7 +92,8 @@ impl Jobs {
     pub async fn read_job(&self, context: &RequestContext, id: &str) -> Result<wire::Job, Status> {
         let operation = async {
             self.replica.freshen(context).await?;
-            self.archive.job(context, id).await
+            let job = self.archive.job(context, id).await?;
+            Ok(self.archive.with_objects(job).await)
         };
         self.requests.measured(context, rpc::GET_JOB, operation).await
     }

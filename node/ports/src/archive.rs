@@ -1,6 +1,6 @@
 //! The port through which the API reads kept results from object storage.
 
-use atelier_state::{Digest, Job, JobId, State};
+use atelier_state::{Digest, Job, JobId, LogIndex, State};
 use futures_util::future::BoxFuture;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -13,6 +13,16 @@ pub trait ArchiveService: Send + Sync + 'static {
         job: JobId,
         tenant: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Option<Job>, ArchiveError>>;
+
+    /// Finds the folder with the files of a tenant's job that is known to be archived.
+    fn folder<'a>(
+        &'a self,
+        _job: JobId,
+        _accepted: LogIndex,
+        _tenant: &'a str,
+    ) -> BoxFuture<'a, Result<Option<String>, ArchiveError>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 
     /// Whether an archived job of a tenant has an image as a result or as an input.
     fn has_image<'a>(

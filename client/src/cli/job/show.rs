@@ -92,6 +92,7 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
             format!("{} ({}, {} bytes)", artifact.digest, artifact.media_type, artifact.bytes);
         rows.push(("artifact", text));
     }
+    rows.extend(info.into_iter().flat_map(JobInfo::objects).map(|name| ("object", name.clone())));
     let rows: Vec<_> = rows.into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
     context.output.table(&["field", "value"], &rows)?;
     Ok(Exit::Ok)

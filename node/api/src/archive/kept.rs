@@ -9,6 +9,7 @@ use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::{Job, JobId, State};
+use futures_util::future::join_all;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use tonic::Status;
@@ -77,7 +78,9 @@ impl Archive {
             if only_purged {
                 archived.jobs.retain(|job| !state.job(job.id()).is_some_and(|it| is_copy(job, it)));
             }
-            Ok(merge(&state, identity, &retained, &archived, limit))
+            let mut page = merge(&state, identity, &retained, &archived, limit);
+            page.jobs = join_all(page.jobs.into_iter().map(|job| self.with_objects(job))).await;
+            Ok(page)
         };
         self.requests.measured(context, rpc::LIST_KEPT_JOBS, operation).await
     }

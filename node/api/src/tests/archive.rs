@@ -106,7 +106,8 @@ async fn a_repeat_adds_keep_and_only_the_owner_undoes_it() {
     let undo = wire::KeepJobRequest { job_id: job_id.clone(), undo: true };
     let other = world.gateway.archive.set_keep(&keyed(Role::Generate, "bob"), &undo).await;
     assert_eq!(other.expect_err("not visible").code(), Code::NotFound);
-    assert_eq!(world.gateway.jobs.read_job(&ada, &job_id).await.expect("own").archive(), Pending);
+    let pending = world.gateway.jobs.read_job(&ada, &job_id).await.expect("own");
+    assert_eq!((pending.archive(), pending.objects.len()), (Pending, 0));
     assert_eq!(
         world.gateway.archive.set_keep(&ada, &undo).await.expect("own").archive(),
         Unspecified
@@ -153,6 +154,7 @@ async fn a_purged_job_and_its_image_are_served_to_its_tenant_from_the_archive() 
 
     let directory = format!("results/cluster-0000000000000000/ada/{id}-{}", before.log_index);
     let name = format!("{directory}/0.png");
+    assert_eq!(before.objects, [name.as_str()]);
     blobs.put(&name, "other".into()).await.expect("memory takes it");
     let damaged = world.gateway.results.read_artifact(&ada, &digest).await.expect_err("damaged");
     assert!(

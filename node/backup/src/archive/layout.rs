@@ -21,7 +21,7 @@ use atelier_state::{Job, JobId, LogIndex, State};
 pub(super) struct Layout<'a> {
     folder: String,
     /// With its mark; empty before the first restore.
-    lineage: &'a str,
+    pub(super) lineage: &'a str,
 }
 
 /// What the name of an index object says.
@@ -44,9 +44,12 @@ impl<'a> Layout<'a> {
     }
 
     pub(super) fn result(&self, job: &Job) -> String {
-        let (tenant, id) = (tenant_segment(&job.submit.tenant), job.id());
-        let accepted = if FeatureBug::KeptResultOverwritten.is_on() { 0 } else { job.accepted.0 };
-        format!("{tenant}/{id}-{accepted}{}", self.lineage)
+        self.result_of(job.id(), job.accepted, &job.submit.tenant)
+    }
+
+    pub(super) fn result_of(&self, id: JobId, accepted: LogIndex, tenant: &str) -> String {
+        let accepted = if FeatureBug::KeptResultOverwritten.is_on() { 0 } else { accepted.0 };
+        format!("{}/{id}-{accepted}{}", tenant_segment(tenant), self.lineage)
     }
 
     pub(super) fn object(&self, result: &str, file: &str) -> String {

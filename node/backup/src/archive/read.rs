@@ -5,7 +5,7 @@ use super::{Archiver, document};
 use atelier_artifacts::{IMAGE_COPIES_MAX, digest_of, image_index};
 use atelier_ports::archive::{ArchiveError, ArchivePage, ArchiveService};
 use atelier_ports::blobs::{BlobError, BlobFault};
-use atelier_state::{Digest, Job, JobId, State};
+use atelier_state::{Digest, Job, JobId, LogIndex, State};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -36,6 +36,18 @@ impl ArchiveService for Archiver {
             let first = old.into_iter().chain(new.into_iter().map(|it| it.record)).next();
             let Some(record) = first else { return Ok(None) };
             self.read_record(record, job, tenant).await.map(Some)
+        })
+    }
+
+    fn folder<'a>(
+        &'a self,
+        job: JobId,
+        accepted: LogIndex,
+        tenant: &'a str,
+    ) -> BoxFuture<'a, Result<Option<String>, ArchiveError>> {
+        Box::pin(async move {
+            let record = self.record_name(job, accepted, tenant).await?;
+            Ok(record.and_then(|name| Some(name.rsplit_once('/')?.0.to_owned())))
         })
     }
 
@@ -82,6 +94,33 @@ impl ArchiveService for Archiver {
 }
 
 impl Archiver {
+    /// Names an archived job's `job.json`. Only a cluster that was restored, or has results from
+    /// below feature level 19, has to look it up.
+    async fn record_name(
+        &self,
+        job: JobId,
+        accepted: LogIndex,
+        tenant: &str,
+    ) -> Result<Option<String>, ArchiveError> {
+        let state = self.state();
+        for record in self.read(self.old.records(&state, job, Some(tenant)), OLD_READ_MAX).await? {
+            if self.read_record(record.clone(), job, Some(tenant)).await?.accepted == accepted {
+                return Ok(Some(record.0));
+            }
+        }
+
+        let layout = Layout::new(&state, &self.cluster);
+        if layout.lineage.is_empty() {
+            return Ok(Some(layout.object(&layout.result_of(job, accepted, tenant), "job.json")));
+        }
+
+        let directory = layout.job(job, Some(tenant));
+        let listed = self.read(self.parts.blobs.list(&directory), READ_MAX).await?;
+        let entries = listed.iter().filter_map(|it| layout.parse(&it.name));
+        let mut results = layout::results(entries.collect()).into_iter();
+        Ok(results.find(|it| it.accepted == accepted).map(|it| it.record.0))
+    }
+
     async fn is_indexed(&self, image: Digest, tenant: Option<&str>) -> Result<bool, ArchiveError> {
         let state = self.state();
         let directory = image_index(&state, image, tenant);

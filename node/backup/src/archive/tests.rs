@@ -149,6 +149,23 @@ async fn a_late_writer_changes_no_object_and_marks_no_later_job() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restored_cluster_names_the_folder_of_the_lineage_that_archived_a_job() {
+    let live = world();
+    let restored = world_at(live.bucket.clone(), "test@1-9", 7);
+    live.keep(1, "a/b", "before").await;
+    restored.keep(2, "a/b", "after").await;
+
+    for (world, job, image) in
+        [(&live, 1, "before"), (&restored, 1, "before"), (&restored, 2, "after")]
+    {
+        let job = world.archiver.job(JobId(job), None).await.expect("read").expect("archived");
+        let folder = world.archiver.folder(job.id(), job.accepted, "a/b").await;
+        let folder = folder.expect("read").expect("it has a folder");
+        assert_eq!(world.object(&format!("{folder}/0.png")).await, image);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cluster_finds_what_it_or_an_ancestor_kept_and_a_job_of_both_once() {
     let live = world();
     let [copy, other] =

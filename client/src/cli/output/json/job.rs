@@ -48,6 +48,8 @@ views! {
         parameters: Option<ParametersView> = job.parameters.as_ref().map(ParametersView::new),
         #[serde(skip_serializing_if = "Vec::is_empty")]
         warnings: Vec<WarningView> = Vec::new(),
+        #[serde(skip_serializing_if = "<[_]>::is_empty")]
+        objects: Box<[String]> = Box::default(),
     } optional {
         archive: String = None,
         served_model: String = job.served_model().map(str::to_owned),
@@ -129,6 +131,7 @@ impl JobView {
     /// Adds what [`Job`] lacks: the named options, why it waits, its pool, workflow and webhook.
     pub(crate) fn with_options(mut self, job: &JobInfo) -> Self {
         self.waiting_reason = job.waiting_reason().map(WaitingReason::word);
+        self.objects = job.objects().into();
         self.pool = job.pool().map(str::to_owned);
         self.workflow = job.workflow().map(|workflow| Box::new(WorkflowView::new(&workflow)));
         self.webhook = job.webhook().map(|WebhookInfo { url, state, error, .. }| {

@@ -202,6 +202,9 @@ async fn results_in_the_old_layout_are_served_only_to_their_cluster_and_tenant()
             let png = world.gateway.results.read_artifact(&caller, &image).await;
             let is_listed = list_all(&world, &caller, false).await == [2];
             assert_eq!([job.is_ok(), png.is_ok(), is_listed], [finds; 3], "{id} {tenant}");
+            if let Ok(job) = job {
+                assert_eq!(job.objects, [format!("results/ada/{}/0.png", JobId(2))]);
+            }
         }
     }
 }
