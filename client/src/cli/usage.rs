@@ -11,7 +11,7 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::format::OutputArgs;
 use crate::cli::output::json::Body;
 use crate::cli::output::json::fleet::UsageView;
-use crate::cli::output::spreadsheet::{self, Cell, Sheet};
+use crate::cli::output::spreadsheet::{BYTE_ORDER_MARK, Cell, Sheet};
 use crate::cli::output::text::{note, plain};
 
 const HEADER: [&str; 7] =
@@ -37,6 +37,10 @@ pub(crate) struct UsageArgs {
     /// Print CSV instead of a table
     #[arg(long)]
     csv: bool,
+    /// Print CSV for a spreadsheet: with a byte order mark, and ' before a tenant that would become
+    /// a number or a date
+    #[arg(long)]
+    excel: bool,
     #[command(flatten)]
     stale: StaleArgs,
     #[command(flatten)]
@@ -44,8 +48,10 @@ pub(crate) struct UsageArgs {
 }
 
 pub(crate) async fn run(context: &Context, args: UsageArgs) -> Result<Exit, Failure> {
-    if args.csv && context.output.is_json() {
-        let what = "--csv and --format both select the output; use only one";
+    let is_csv = args.csv || args.excel;
+    if is_csv && context.output.is_json() {
+        let flag = if args.excel { "--excel" } else { "--csv" };
+        let what = format!("{flag} and --format both select the output; use only one");
         return Err(Failure::new(Exit::Usage, what));
     }
     let mut query = UsageQuery::default();
@@ -58,8 +64,8 @@ pub(crate) async fn run(context: &Context, args: UsageArgs) -> Result<Exit, Fail
         return Ok(Exit::Ok);
     }
     let first = usize::from(!args.daily);
-    if args.csv {
-        context.output.bytes(&csv(&usage.rows, first)?)?;
+    if is_csv {
+        context.output.bytes(&csv(&usage.rows, first, args.excel)?)?;
     } else {
         let rows: Vec<_> = usage.rows.iter().map(|row| cells(row).split_off(first)).collect();
         context.output.table(&HEADER[first..], &rows)?;
@@ -82,14 +88,15 @@ fn cells(row: &UsageRow) -> Vec<String> {
 }
 
 /// Writes the columns from `first` on. Other programs sum them, so they are not rounded.
-fn csv(rows: &[UsageRow], first: usize) -> std::io::Result<Vec<u8>> {
-    const LINE_END: Terminator = Terminator::Any(b'\n');
-    let mut bytes = spreadsheet::header(&HEADER[first..], LINE_END).into_bytes();
-    let mut sheet = Sheet::new(&mut bytes, LINE_END);
+fn csv(rows: &[UsageRow], first: usize, for_excel: bool) -> std::io::Result<Vec<u8>> {
+    let mark = if for_excel { BYTE_ORDER_MARK } else { "" };
+    let text = if for_excel { Cell::ExcelText } else { Cell::Text };
+    let mut bytes = format!("{mark}{}\n", HEADER[first..].join(",")).into_bytes();
+    let mut sheet = Sheet::new(&mut bytes, Terminator::Any(b'\n'));
     for row in rows {
         let cells = [
             Cell::Value(plain(row.day.as_deref().unwrap_or_default())),
-            Cell::Text(plain(row.tenant.as_deref().unwrap_or_default())),
+            text(plain(row.tenant.as_deref().unwrap_or_default())),
             Cell::Value(row.jobs.to_string()),
             Cell::Value(row.images.to_string()),
             Cell::Value(row.megapixel_steps.to_string()),

@@ -129,13 +129,13 @@ fn an_oversized_row_is_rejected_alone() {
 }
 
 #[test]
-fn the_index_has_no_escape_sequence_and_keeps_a_number_as_text() {
+fn the_index_has_no_escape_sequence_and_leaves_a_number_as_it_is() {
     let (_world, peers) = cluster(1);
     let directory = tempfile::tempdir().unwrap();
     let output = download(&peers[0], directory.path(), "prompt\n\"a\x1b[2J\ncat\"\n007\n", &[]);
     assert_eq!(code(&output), 0, "{}", stderr(&output));
     let rows = index(directory.path());
-    assert_eq!(rows.iter().map(|row| &row[5]).collect::<Vec<_>>(), ["a [2J\ncat", "'007"]);
+    assert_eq!(rows.iter().map(|row| &row[5]).collect::<Vec<_>>(), ["a [2J\ncat", "007"]);
 }
 
 #[test]

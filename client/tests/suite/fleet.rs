@@ -173,6 +173,20 @@ fn usage_prints_tenants_as_harmless_text_in_every_format() {
 }
 
 #[test]
+fn only_the_usage_for_excel_has_a_byte_order_mark_and_escapes_numbers() {
+    let (world, peers) = cluster(1);
+    let row = |tenant: &str| wire::UsageRow { tenant: tenant.to_owned(), ..Default::default() };
+    change(&world, |fleet| fleet.usage = ["730918274655102976", "=1"].map(row).to_vec());
+    let usage = |flags: &[&str]| succeeded(&run(&peers[0], &[&["usage"], flags].concat()));
+    let header = "tenant,jobs,images,megapixel_steps,engine_seconds,tokens";
+    let rows = "730918274655102976,0,0,0,0,0\n'=1,0,0,0,0,0\n";
+    assert_eq!(usage(&["--csv"]), format!("{header}\n{rows}"));
+    assert_eq!(usage(&["--excel"]), format!("\u{feff}{header}\n'{rows}"));
+    assert_eq!(usage(&["--csv", "--excel"]), usage(&["--excel"]));
+    failed(&run(&peers[0], &["usage", "--excel", "-o", "json"]), 2, "--excel and --format");
+}
+
+#[test]
 fn a_job_that_has_no_worker_says_so_also_when_the_wait_ends() {
     let (world, peers) = cluster(1);
     change(&world, |fleet| fleet.waiting_reason = "no_worker");

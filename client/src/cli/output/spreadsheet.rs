@@ -1,14 +1,14 @@
-//! Writes CSV that a spreadsheet opens without changing or evaluating a cell.
+//! Writes CSV in which a spreadsheet evaluates no cell.
 //!
-//! Quotation marks do not keep a cell as text, so text that would be converted gets an apostrophe.
-//! Other text is left alone, for the programs that read these files.
+//! Quotation marks do not keep a cell as text, but an apostrophe does. Programs read these files
+//! too, so only a formula gets one by default.
 
 use std::io::{self, Write};
 
 use csv::{Terminator, WriterBuilder};
 
 /// Makes Excel read a file as UTF-8.
-const BYTE_ORDER_MARK: &str = "\u{feff}";
+pub(crate) const BYTE_ORDER_MARK: &str = "\u{feff}";
 /// Spreadsheets keep 15 digits of a number.
 const EXACT_BELOW: u64 = 1_000_000_000_000_000;
 /// Excel shows a longer number with an exponent, and saves it so.
@@ -21,8 +21,11 @@ const UNITS: &str = "e t z a p am pm 年 月 日 时 時 分 秒";
 
 /// A cell, by how it is to be read.
 pub(crate) enum Cell {
-    /// Text from anybody, which must stay text.
+    /// Text from anybody, which must not be evaluated.
     Text(String),
+    /// Text from anybody, which must not become a number or a date either. The web UI's
+    /// `usage-csv.ts` has the same rules.
+    ExcelText(String),
     /// A number whose every digit matters.
     Exact(u64),
     /// A number, a date or a word of our own, which is written as it is.
@@ -31,14 +34,8 @@ pub(crate) enum Cell {
 
 pub(crate) struct Sheet<W: Write>(csv::Writer<W>);
 
-/// Returns the first line of a file.
-pub(crate) fn header(titles: &[&str], line_end: Terminator) -> String {
-    let line_end = if matches!(line_end, Terminator::CRLF) { "\r\n" } else { "\n" };
-    format!("{BYTE_ORDER_MARK}{}{line_end}", titles.join(","))
-}
-
 impl<W: Write> Sheet<W> {
-    /// Continues a file that starts with a [`header`].
+    /// Continues a file that starts with its header.
     pub(crate) fn new(file: W, line_end: Terminator) -> Self {
         Self(WriterBuilder::new().terminator(line_end).from_writer(file))
     }
@@ -53,16 +50,8 @@ impl<W: Write> Sheet<W> {
 impl Cell {
     fn written(self) -> String {
         match self {
-            Self::Text(text) => {
-                let is_unsafe = |letter: char| letter.is_control() && !"\n\t".contains(letter);
-                let text = text.replace(is_unsafe, " ");
-                // With a second apostrophe, `'007` stays distinct from `007`.
-                if text.starts_with('\'') || is_converted(&text) {
-                    format!("'{text}")
-                } else {
-                    text
-                }
-            }
+            Self::Text(text) => escaped(&text, is_formula),
+            Self::ExcelText(text) => escaped(&text, is_converted),
             Self::Exact(number) if number >= EXACT_BELOW => format!("'{number}"),
             Self::Exact(number) => number.to_string(),
             Self::Value(text) => text,
@@ -70,11 +59,25 @@ impl Cell {
     }
 }
 
+fn escaped(text: &str, needs_apostrophe: fn(&str) -> bool) -> String {
+    let is_unsafe = |letter: char| letter.is_control() && !"\n\t".contains(letter);
+    let text = text.replace(is_unsafe, " ");
+    if needs_apostrophe(&text) { format!("'{text}") } else { text }
+}
+
+fn is_formula(text: &str) -> bool {
+    text.trim_start().starts_with(['=', '+', '-', '@'])
+}
+
 /// Whether a spreadsheet may read a text as a formula, or as a value that it shows differently.
 fn is_converted(text: &str) -> bool {
     if text.len() <= DIGITS_SHOWN_MAX && text.parse::<u64>().is_ok_and(|it| it.to_string() == text)
     {
         return false;
+    }
+    // With a second apostrophe, `'007` stays distinct from `007`.
+    if text.starts_with('\'') || is_formula(text) {
+        return true;
     }
     let text = text.trim().to_lowercase();
     let is_month = |word: &str| {
@@ -86,9 +89,7 @@ fn is_converted(text: &str) -> bool {
         let follows_digit = at > 0 || !starts_with_word;
         !(is_month(word) || follows_digit && UNITS.split(' ').any(|unit| unit == word))
     });
-    text.starts_with(['=', '+', '-', '@'])
-        || ["true", "false"].contains(&text.as_str())
-        || text.contains(char::is_numeric) && !has_other_word
+    ["true", "false"].contains(&text.as_str()) || text.contains(char::is_numeric) && !has_other_word
 }
 
 #[cfg(test)]
@@ -99,22 +100,38 @@ mod tests {
         Cell::Text(text.to_owned()).written()
     }
 
+    fn for_excel(text: &str) -> String {
+        Cell::ExcelText(text.to_owned()).written()
+    }
+
+    /// The web UI's test reads the same examples.
+    fn examples(kind: &str) -> Vec<String> {
+        let all = include_str!("../../../tests/golden/spreadsheet-cells.json");
+        let mut all: serde_json::Value = serde_json::from_str(all).unwrap();
+        serde_json::from_value(all[kind].take()).unwrap()
+    }
+
     #[test]
-    fn text_that_a_spreadsheet_would_change_gets_an_apostrophe() {
-        let texts = "00123|4111111111111111222|861380013800|1e5|1.10|1,000| 7|(5)|5%|$5|１２|+1|\
-                     2026-12-01|2026-12-01T10:00|3/4|12:30|1 PM|SEPT2|1 Mar|2026年1月|True| =1+1|@a|'007";
-        for text in texts.split('|') {
-            assert_eq!(written(text), format!("'{text}"));
+    fn a_formula_always_gets_an_apostrophe() {
+        for text in examples("formulas") {
+            assert_eq!([written(&text), for_excel(&text)], [format!("'{text}").as_str(); 2]);
+        }
+    }
+
+    #[test]
+    fn text_that_a_spreadsheet_would_change_gets_an_apostrophe_only_for_excel() {
+        for text in examples("converted") {
+            assert_eq!(for_excel(&text), format!("'{text}"));
+            assert_eq!(written(&text), text);
         }
     }
 
     #[test]
     fn other_text_is_unchanged() {
-        for text in
-            "|0|123|13800138000|上海工作室|team-7|t1|e2|3d|may|2 cats|007.png|a\n\tb".split('|')
-        {
-            assert_eq!(written(text), text);
+        for text in examples("unchanged") {
+            assert_eq!([written(&text), for_excel(&text)], [text.as_str(); 2]);
         }
+        assert_eq!(written("a\n\tb"), "a\n\tb");
     }
 
     #[test]

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use csv::Terminator;
 
 use crate::cli::failure::{Exit, Failure};
-use crate::cli::output::spreadsheet::{self, Cell, Sheet};
+use crate::cli::output::spreadsheet::{BYTE_ORDER_MARK, Cell, Sheet};
 
 pub(super) const FILE: &str = "index.csv";
-const TITLES: [&str; 8] = ["line", "job", "status", "file", "seed", "prompt", "warnings", "error"];
+const TITLES: &str = "line,job,status,file,seed,prompt,warnings,error";
 
 /// What became of one row of the batch.
 #[derive(Default)]
@@ -35,7 +35,7 @@ impl Index {
     /// Creates the directory and its index. An earlier index is continued, never overwritten.
     pub(super) fn open(directory: &Path) -> Result<Self, Failure> {
         let path = directory.join(FILE);
-        let header = spreadsheet::header(&TITLES, Terminator::CRLF);
+        let header = format!("{BYTE_ORDER_MARK}{TITLES}\r\n");
         let open = || {
             std::fs::create_dir_all(directory)?;
             let mut file = OpenOptions::new().read(true).append(true).create(true).open(&path)?;
