@@ -1,5 +1,6 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, PROGRAMS, test } from "./production";
 import { expectAccessible } from "./test";
@@ -34,6 +35,11 @@ test("a tenant sees only its own usage", async ({ page, cluster, api, signIn }) 
   }
   await signIn(page, key, "#/jobs");
   await expect(page.locator("#usage").getByRole("rowheader")).toHaveText(["metered"]);
+  const download = page.waitForEvent("download");
+  await page.getByRole("button", { name: "Download CSV" }).click();
+  const csv = await readFile(await (await download).path(), "utf8");
+  expect(csv.trim()).toBe((await cluster.cli("usage", "--excel", "--tenant", "metered")).trim());
+  expect(csv).toMatch(/^\ufefftenant,/);
   await expectAccessible(page);
 });
 

@@ -6,13 +6,15 @@ import { call } from "../api";
 import { count, rate } from "../format";
 import { whileVisible } from "../parts/visible";
 import { locale, t } from "../texts";
+import { saveFile } from "../viewer/save-file";
 import type { Schemas } from "../wire";
 import { Loaded, Section, Table } from "./panel";
 import { Source } from "./state";
+import { usageCsv } from "./usage-csv";
 
 const PERIODS_DAYS = [1, 7, 30];
 const REFRESH_MS = 10_000;
-/** The command line lists all of them. */
+/** The download and the command line list all of them. */
 const TENANTS_MAX = 50;
 
 type Usage = Schemas["Usage"];
@@ -56,6 +58,8 @@ function Content({ usage }: { usage: Usage }) {
     ["engine_seconds", texts.engineSeconds, rate],
     ["tokens", texts.usageTokens, count],
   ] as const;
+  const download = () =>
+    saveFile(new Blob([usageCsv(usage.rows)]), `usage-${usage.since}-${usage.until}.csv`);
   const head = (
     <>
       <th scope="col">{texts.tenant}</th>
@@ -84,6 +88,9 @@ function Content({ usage }: { usage: Usage }) {
         {texts.usageRange(usage.since, usage.until)}{" "}
         {rows.length > TENANTS_MAX && texts.usageMore(rows.length - TENANTS_MAX)}
       </p>
+      <button type="button" onClick={download}>
+        {texts.usageDownload}
+      </button>
     </>
   );
 }

@@ -55,6 +55,7 @@ export const fleetEn = {
   usageTitle: "Usage",
   usagePeriod: "Period",
   usageDays: (days: number) => (days === 1 ? "Today" : `Last ${days} days`),
+  usageDownload: "Download CSV",
   usageNone: "No job succeeded in this period.",
   usageRange: (since: string, until: string) => `Usage from ${since} to ${until} (UTC).`,
   usageMore: (tenants: number) => `${tenants} more are not shown; atelier usage lists all tenants.`,

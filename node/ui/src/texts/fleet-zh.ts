@@ -53,6 +53,7 @@ export const fleetZh: typeof fleetEn = {
   usageTitle: "用量",
   usagePeriod: "时间范围",
   usageDays: (days) => (days === 1 ? "今天" : `最近 ${days} 天`),
+  usageDownload: "下载 CSV",
   usageNone: "这段时间没有成功的任务。",
   usageRange: (since, until) => `${since} 至 ${until}（UTC）的用量。`,
   usageMore: (tenants) => `另有 ${tenants} 个租户未显示；atelier usage 会列出全部。`,
