@@ -53,11 +53,12 @@ fn is_missing(item: &wire::InventoryItem) -> bool {
 }
 
 fn describe(item: &wire::InventoryItem) -> Vec<Message> {
-    let mut found = vec![match item.condition() {
+    let condition = match item.condition() {
         Condition::Missing => text::copies_missing(&item.description),
         Condition::OneRegion => text::copies_in_one_region(&item.description),
         _ => text::copies_too_few(&item.description, item.copies, item.wanted),
-    }];
+    };
+    let mut found = vec![condition.with("kind", &item.kind).with("name", &item.name)];
     found.extend((!item.holders.is_empty()).then(|| text::copies_held_by(joined(&item.holders))));
     found
 }
@@ -112,6 +113,15 @@ mod tests {
         assert_eq!(findings[1].found, "model v2 has 1 of 2 copies; stored on: 3");
         let jobs = &findings[2].found;
         assert!(jobs.contains("9 missing, 500 with") && jobs.ends_with("has job 2"), "{jobs}");
+    }
+
+    #[test]
+    fn an_item_is_also_given_by_its_kind_and_name() {
+        let (kind, name) = ("lora".to_owned(), "ink".to_owned());
+        let item = wire::InventoryItem { kind, name, ..item("LoRA ink", true, &[]) };
+        let findings = check(&report(vec![item], 1, 0), &[]);
+        let args = &findings[0].found_details[0].args;
+        assert_eq!([&args["item"], &args["kind"], &args["name"]], ["LoRA ink", "lora", "ink"]);
     }
 
     #[test]

@@ -20,6 +20,12 @@ impl Message {
         Message { coded: CodedMessage { code: code.to_owned(), args }, text }
     }
 
+    /// Adds an argument that the English text does not show, for translating another argument.
+    pub(crate) fn with(mut self, name: &str, value: &str) -> Message {
+        self.coded.args.insert(name.to_owned(), argument(value));
+        self
+    }
+
     /// Joins the English texts of several messages, as a finding does.
     pub fn join(messages: &[Message]) -> String {
         Vec::from_iter(messages.iter().map(|it| it.text.as_str())).join("; ")

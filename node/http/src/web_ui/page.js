@@ -24,7 +24,7 @@ const TEXTS = {
   },
   zh: {
     prompt: "提示词", size: "尺寸", seed: "种子", steps: "步数", count: "张数",
-    default: "默认", draw: "生成", cancel: "取消", gallery: "画廊", none: "还没有图片。",
+    default: "默认", draw: "生成", cancel: "取消", gallery: "图库", none: "还没有图片。",
     download: "下载", again: "复用参数", chance: "随机",
     sending: "正在提交……",
     queued: (job) => `排队中，第 ${job.position} 位`,

@@ -16,11 +16,17 @@ export function AttentionPanel() {
         {callouts.length === 0 && !problem && (
           <p class={isKnown ? "callout ok" : "empty"}>{isKnown ? t.value.attentionNone : t.value.attentionChecking}</p>
         )}
-        {callouts.map(({ level, what, fix }) => (
+        {callouts.map(({ level, what, fix, originals }) => (
           <div key={what} class={`callout ${level}`}>
             <span class="visually-hidden">{level === "fail" ? t.value.levelFail : t.value.levelWarn}: </span>
             <strong>{what}</strong>
             {fix && <span>{marked(fix)}</span>}
+            {originals.length > 0 && (
+              <details>
+                <summary>{t.value.originalMessage}</summary>
+                {originals.map((text) => <p key={text} lang="en">{marked(text)}</p>)}
+              </details>
+            )}
           </div>
         ))}
       </div>

@@ -36,7 +36,7 @@ it("a finding about the cluster names no node", () => {
   expect(told(findings)).toEqual(["warn cluster, drill: never run"]);
 });
 
-it("findings are told in Chinese, and errors within them as they are", () => {
+it("findings are told in Chinese, and an unknown error is set apart", () => {
   const coded = (code: string, args: Record<string, string> = {}) => [{ code, args }];
   const loading: Partial<Finding> = {
     check: "engine", level: "warn", found: "loading", fix: "wait", check_details: coded("check_engine"),
@@ -47,7 +47,7 @@ it("findings are told in Chinese, and errors within them as they are", () => {
     found_details: coded("certificate_reload_failed", { reason: "no key" }), fix_details: [],
   };
   expect(attention(examined([loading, unread]), zh)).toEqual([
-    { level: "warn", what: "节点 2，引擎：正在加载模型，已加载 1 字节，共 2 字节", fix: "请稍候；大模型需要几分钟" },
-    { level: "warn", what: "节点 2，证书：未能加载更改后的文件：no key", fix: "" },
+    { level: "warn", what: "节点 2，引擎：正在加载模型，已加载 1 字节，共 2 字节", fix: "请稍候；大模型需要几分钟", originals: [] },
+    { level: "warn", what: "节点 2，证书：未能加载更改后的文件：见原始消息", fix: "", originals: ["no key"] },
   ]);
 });

@@ -7,6 +7,8 @@ export interface Callout {
   level: Exclude<Level, "ok">;
   what: string;
   fix: string;
+  /** Quoted errors that exist only in English. */
+  originals: string[];
 }
 
 /** Returns the failures, then the warnings. */
@@ -24,5 +26,6 @@ function callout(finding: Finding, t: Texts): Callout {
       ? t.findingOfCluster(check, found)
       : t.findingOf(finding.node, check, found),
     fix: t.diagnostic(finding.fix, finding.fix_details),
+    originals: t.untranslatedErrors([...finding.found_details, ...finding.fix_details]),
   };
 }

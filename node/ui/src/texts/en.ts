@@ -243,6 +243,9 @@ export const en = {
   findingOf: (node: number, check: string, found: string) => `node ${node}, ${check}: ${found}`,
   /** One text of a finding, given in English and as codes. */
   diagnostic: (text: string, _details?: Detail[]): string => text,
+  /** The errors that a finding quotes, and that `diagnostic` leaves out. */
+  untranslatedErrors: (_details: Detail[]): string[] => [],
+  originalMessage: "Original message",
   /** An action of the audit log, which stores it in English. */
   saidByPeer: (text: string): string => text,
 

@@ -9,7 +9,7 @@ export const galleryZh: typeof galleryEn = {
   galleryImages: "图片",
   galleryAll: "全部",
   galleryCount: (n, more) => `${more ? "已加载 " : ""}${images(n)}`,
-  galleryFull: "画廊已达到数量上限。请通过搜索查找更早的图片。",
+  galleryFull: "图库已达到数量上限。请通过搜索查找更早的图片。",
   galleryKeptFailed: (why) => `列表中可能缺少部分已加星的图片，正在重试。原因：${why}`,
   galleryDamaged: (n, ids) =>
     `对象存储中有 ${n} 个已加星的任务损坏，无法显示，包括 ${ids}。请联系管理员恢复其文件。`,

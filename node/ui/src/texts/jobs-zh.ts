@@ -20,6 +20,10 @@ const WEBHOOK_ERRORS: Record<string, string> = {
   no_cluster_token: "领导者没有用于签名的 cluster_token",
 };
 
+export function webhookErrorInChinese(code: string): string {
+  return WEBHOOK_ERRORS[code] ?? code.replace(/^http_/, "接收方返回 HTTP ");
+}
+
 export const jobsZh: typeof jobsEn = {
   jobThumbnail: "图片",
   jobsSelection: "所选任务",
@@ -41,8 +45,7 @@ export const jobsZh: typeof jobsEn = {
   jobsLeft: (n) => `未取消且仍被选中：${jobs(n)}。`,
   webhookTitle: "Webhook 回调",
   webhookState: (state) => WEBHOOK_STATES[state] ?? `未知状态：${state}`,
-  webhookError: (code) =>
-    `最近一次尝试：${WEBHOOK_ERRORS[code] ?? code.replace(/^http_/, "接收方返回 HTTP ")}。`,
+  webhookError: (code) => `最近一次尝试：${webhookErrorInChinese(code)}。`,
   webhookRedeliver: "重新投递",
   webhookRedeliverEffect: "立即再次发送该事件，webhook-id 不变。",
 };

@@ -9,6 +9,7 @@ import { imports } from "./codes/imports";
 import { loras } from "./codes/loras";
 import { warnings } from "./codes/warnings";
 import { workers } from "./codes/workers";
+import { argumentInChinese } from "./finding-arguments";
 
 /** A template for each code of the server's catalogs; `{name}` stands for an argument. */
 export const templates = new Map(
@@ -59,16 +60,19 @@ export const kinds: Record<string, string> = {
 };
 
 /** Returns `undefined` unless every part has a known code, as with an older or a newer node. */
-function translate(details: Detail[]): string | undefined {
-  const parts = details.map(({ code, args }) =>
-    templates.get(code)?.replace(/\{(\w+)\}/g, (_, name: string) => args[name] ?? "?"),
+function translate(
+  details: Detail[],
+  argument = ({ args }: Detail, name: string) => args[name] ?? "?",
+): string | undefined {
+  const parts = details.map((detail) =>
+    templates.get(detail.code)?.replace(/\{(\w+)\}/g, (_, name: string) => argument(detail, name)),
   );
   return parts.length > 0 && !parts.includes(undefined) ? parts.join("；") : undefined;
 }
 
 /** Translates one text of a finding, or returns the English. */
 export function findingInChinese(text: string, details: Detail[] = []): string {
-  return translate(details) ?? text;
+  return translate(details, argumentInChinese) ?? text;
 }
 
 /** Translates an error, or returns its kind with the English. */

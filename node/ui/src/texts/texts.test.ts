@@ -8,7 +8,7 @@ import { zh } from "./zh";
  */
 const NO_WORDS = [
   "languageSwitch", "none", "on", "off", "queueRoom", "line", "comma", "unit", "settingAbout", "saidByPeer",
-  "refusal", "diagnostic", "failureText",
+  "refusal", "diagnostic", "untranslatedErrors", "failureText",
 ];
 
 it("every Chinese text is Chinese", () => {

@@ -3,6 +3,7 @@
 import { advancedZh } from "./advanced-zh";
 import type { Texts } from "./en";
 import { findingInChinese, refusalInChinese } from "./messages";
+import { untranslatedErrors } from "./finding-arguments";
 import { fleetZh } from "./fleet-zh";
 import { formZh } from "./form-zh";
 import { galleryZh } from "./gallery-zh";
@@ -253,7 +254,7 @@ export const zh: Texts = {
   othersHint: "由任何人提交。若其中有您的（例如更换节点之后），可以跟踪它。",
   follow: "跟踪",
 
-  galleryTitle: "画廊",
+  galleryTitle: "图库",
   galleryNone: "还没有图片。",
   galleryNoMatch: "没有匹配的提示词。",
   search: "搜索提示词",
@@ -296,6 +297,8 @@ export const zh: Texts = {
   findingOfCluster: (check, found) => `集群，${check}：${found}`,
   findingOf: (node, check, found) => `节点 ${node}，${check}：${found}`,
   diagnostic: findingInChinese,
+  untranslatedErrors,
+  originalMessage: "原始消息",
   saidByPeer: actionInChinese,
 
   membersTitle: "成员",
