@@ -236,7 +236,7 @@ test.describe("in Chinese", () => {
     await page.getByRole("button", { name: "生成", exact: true }).click();
     await expect(page.locator(".job-state").first()).toHaveText(/^完成/);
     await expectAccessible(page);
-    await page.getByRole("button", { name: "切换到英文" }).click();
+    await page.getByRole("button", { name: "English" }).click();
     await page.reload();
     await expect(page.locator("html")).toHaveAttribute("lang", "en");
     await expect(page.getByRole("heading", { name: "Your jobs" })).toBeVisible();

@@ -20,7 +20,7 @@ const button = (within: Page | Locator, name: string) =>
 const section = (page: Page, title: string) => page.locator("summary", { hasText: title });
 const choose = (page: Page, input: string, buffer: Buffer, name = `${input}.png`) =>
   page.locator(`input[data-for="${input}"]`).setInputFiles({ name, mimeType: "image/png", buffer });
-const zoom = (page: Page) => button(page, "Show the whole image");
+const zoom = (page: Page) => page.getByRole("button", { name: "Show the whole image" });
 
 test.beforeEach(async ({ request }) => {
   const takes = async () => (await request.get(`${peers[0]}/api/v1/capabilities`)).json();
@@ -218,6 +218,15 @@ test("outpainting is previewed, starts at strength 1, and is reused", async ({ p
   await expect(preview).toBeVisible();
   await generate(page, asked, "reused");
   expect(asked.orders[1]).toMatchObject(sent);
+
+  await row.getByRole("button", { name: /^Enlarge/ }).click();
+  const viewer = page.getByRole("dialog");
+  await expect(viewer.locator(".parameters").first()).toContainText("Extend left64");
+  await button(viewer, "Send to img2img").click();
+  await expect(page.locator(".chosen-text")).toContainText("128 × 80");
+  await generate(page, asked, "repaired");
+  expect(asked.orders[2]).toMatchObject({ strength: 0.6 });
+  expect(asked.orders[2]).not.toHaveProperty("outpaint_left");
 });
 
 test("ControlNet inpainting starts at strength 1", async ({ page }) => {

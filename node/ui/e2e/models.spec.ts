@@ -89,7 +89,7 @@ test("a version is rolled out, compared, promoted and rolled back", async ({ pag
 
   await page.setViewportSize({ width: 375, height: 700 });
   await panel.getByRole("button", { expanded: false }).click();
-  await page.getByRole("button", { name: "Switch to Chinese" }).click();
+  await page.getByRole("button", { name: "中文" }).click();
   await expect(panel).toContainText("发布：从 v2 到 v1");
   await expectNoSidewaysScroll(page);
   atelier("model", "remove", "v2");

@@ -64,7 +64,7 @@ export function App() {
           type="button"
           class="quiet"
           lang={language.value === "en" ? "zh-CN" : "en"}
-          aria-label={t.value.languageSwitchLabel}
+          title={t.value.languageSwitchLabel}
           onClick={() => (language.value = language.value === "en" ? "zh" : "en")}
         >
           {t.value.languageSwitch}

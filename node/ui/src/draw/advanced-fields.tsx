@@ -10,7 +10,6 @@ import type { Faults } from "./order";
 import {
   defaultOf,
   displayValue,
-  type Group,
   labelOf,
   type OptionName,
   parameter,
@@ -104,9 +103,9 @@ export function isChanged(name: OptionName): boolean {
   return Boolean(form.value[name]) && form.value[name] !== defaultOf(name);
 }
 
-/** Lists the plain options that the cluster supports or that hold a value. */
-export function offered(group: Group): OptionName[] {
-  return plainOptions(group).filter((name) => parameter(name).available || isChanged(name));
+/** Lists the plain options of a member's group that the cluster supports or that hold a value. */
+export function offered(member: OptionName): OptionName[] {
+  return plainOptions(member).filter((name) => parameter(name).available || isChanged(name));
 }
 
 export function OptionRow(props: Props & { names: OptionName[] }) {

@@ -58,7 +58,7 @@ function Sampling({ faults }: Props) {
   const changed = [
     hasFirstPass && sampler !== defaultOf("sampler") && displayValue("sampler", sampler),
     hasFirstPass && scheduler !== defaultOf("scheduler") && displayValue("scheduler", scheduler),
-    ...plainOptions("Sampling")
+    ...plainOptions("sampler")
       .filter(isChanged)
       .map((name) => `${labelOf(t.value, name)} ${form.value[name]}`),
     noise !== usualNoise && noise,
@@ -77,7 +77,7 @@ function Sampling({ faults }: Props) {
         </div>
       )}
       <div class="fields">
-        <OptionFields names={offered("Sampling")} faults={faults} />
+        <OptionFields names={offered("sampler")} faults={faults} />
         <SelectField name="noise" choices={noises} faults={faults} />
       </div>
       <p class="hint">{t.value.noiseHint}</p>
@@ -99,7 +99,7 @@ function Control({ faults }: Props) {
           <ControlImageField fault={faults.control_image} />
           <div class="fields">
             <RangeField name="control" field="control_scale" faults={faults} />
-            <OptionFields names={offered("ControlNet")} faults={faults} />
+            <OptionFields names={offered("control")} faults={faults} />
           </div>
           <SelectField name="control_preprocess" choices={preprocessors} faults={faults} />
           {preprocess === "canny" && (
@@ -152,7 +152,7 @@ function Upscaling({ faults }: Props) {
     ["factor", t.value.upscaleByFactor],
     ["size", t.value.upscaleToSize],
   ];
-  const plain = offered("Upscaling");
+  const plain = offered("upscale");
   const target: OptionName[] = by === "size" ? ["upscale_width", "upscale_height"] : ["upscale"];
   const hasTile = takes.value.controlnets.length > 0 || upscale_control !== "";
   return (

@@ -140,3 +140,16 @@ it("an option that only the node knows is reused, checked, shown and imported", 
   expect(infotext(grainy, 0, 64, 64, "")).toContain("Grain: 1.5");
   expect(read(imported({ grain: 3 })).faults).toEqual({ grain: en.faultNumber("grain", 0, 2) });
 });
+
+it.each([...new Set(Object.values(BUILT_TABLE.options).map(({ group }) => group))])(
+  "a new option of the group %s is reused",
+  (group) => {
+    const grain = { ...parameter("shift"), group };
+    table.value = { ...BUILT_TABLE, options: { ...BUILT_TABLE.options, grain } };
+    onTestFinished(() => {
+      table.value = BUILT_TABLE;
+    });
+    const grainy = { ...job({ ...everything, image: "aa", strength: 0.5 }), grain: 1.5 };
+    expect(read(fromJob(grainy, 0), { source: true }).order).toMatchObject({ grain: 1.5 });
+  },
+);

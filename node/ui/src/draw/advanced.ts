@@ -8,7 +8,6 @@ import type { Job, Order, Takes } from "../wire";
 import { fills, MARGINS, outpaints } from "./source-options";
 import {
   defaultOf,
-  type Group,
   labelOf,
   type OptionName,
   optionNames,
@@ -133,7 +132,7 @@ class Reader {
       this.listed("sampler");
       this.listed("scheduler");
     }
-    this.plain("Sampling");
+    this.plain("sampler");
     const { noise } = this.fields;
     // An older node does not know the field, and always uses philox.
     const isImplied = noise === "philox" && this.context.takes?.noise === "";
@@ -143,6 +142,7 @@ class Reader {
   inputImage(): void {
     const { fields } = this;
     const hasMask = Boolean(this.context.mask);
+    this.plain("denoise");
     this.optional("denoise");
     if (fields.denoise !== "") this.order.strength = undefined;
     else if (fills(fields, hasMask)) this.order.strength = Number(fields.fill_strength);
@@ -159,7 +159,7 @@ class Reader {
     this.controlNet("control");
     const inpaints = source && (mask || outpaints(this.fields));
     if (!controlImage && !inpaints) this.faults.control_image = this.t.faultControlImage;
-    this.plain("ControlNet");
+    this.plain("control");
     if (!controlImage) return;
     this.order.control_preprocess = this.fields.control_preprocess;
     if (this.fields.control_preprocess !== "canny") return;
@@ -178,12 +178,12 @@ class Reader {
       const value = this.number(name);
       if (value !== undefined) this.order[name] = value;
     }
-    this.plain("Upscaling");
+    this.plain("upscale");
     if (fields.upscale_control !== "") this.controlNet("upscale_control");
   }
 
-  private plain(group: Group): void {
-    for (const name of plainOptions(group)) this.optional(name);
+  private plain(member: OptionName): void {
+    for (const name of plainOptions(member)) this.optional(name);
   }
 
   private optional(name: OptionName): void {

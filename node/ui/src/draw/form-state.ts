@@ -2,9 +2,10 @@
 
 import { signal } from "@preact/signals";
 import { stored } from "../stored";
-import { formFrom, type Form } from "./order";
+import { EMPTY, formFrom, type Form } from "./order";
 import type { Parameters } from "./parameters";
 import { isCustomSize, sizeName } from "./sizes";
+import { MARGINS, outpaints } from "./source-options";
 
 /** Seeds that chance draws here are below this: what every tool can write. */
 const SEEDS = 4_294_967_294;
@@ -37,6 +38,13 @@ export function fill(parameters: Parameters, saying: string): void {
 /** Lets the size follow a newly chosen image, unless the size was imported or reused. */
 export function followImageSize(): void {
   if (sizeName(form.value) !== filledSize.value) change({ width: "", height: "", custom: false });
+}
+
+/** Clears the margins, and the strength that went with them. Like a mask, they suit one image. */
+export function endOutpainting(): void {
+  if (!outpaints(form.value)) return;
+  const names = [...MARGINS, "strength", "fill_strength", "denoise"] as const;
+  change(Object.fromEntries(names.map((name) => [name, EMPTY[name]])));
 }
 
 export function seedByChance(): string {

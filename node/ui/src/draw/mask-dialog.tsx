@@ -134,7 +134,7 @@ function ZoomButtons({ viewport: { view, move } }: { viewport: Viewport }) {
   const button = (label: string, text: string, factor: number) => (
     <button
       type="button"
-      aria-label={label}
+      aria-label={factor === 0 ? `${text} ${label}` : label}
       title={label}
       aria-disabled={view.zoom === (factor > 1 ? ZOOM_MAX : 1)}
       onClick={() => move(zoomAt(CENTER, factor))}

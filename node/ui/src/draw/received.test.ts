@@ -145,3 +145,19 @@ it("pasted parameters that the node cannot read are not lost", async () => {
   await vi.waitFor(() => expect(filledBy.value).toBe(en.parametersNotRead("offline")));
   expect(form.value.prompt).toBe(text);
 });
+
+it("imported margins wait for their input image, and end when it is replaced", async () => {
+  await receiveSource(file, false);
+  await load({ outpaint_left: 64, strength: 1 }, ["image"]);
+  await receiveSource(file, false);
+  expect(form.value).toMatchObject({ outpaint_left: "64", strength: "1" });
+  await receiveSource(file, false);
+  expect(form.value).toMatchObject({ outpaint_left: "", strength: "0.6" });
+});
+
+it("another input image keeps the strength of img2img", async () => {
+  await receiveSource(file, false);
+  change({ strength: "0.3" });
+  await receiveSource(file, false);
+  expect(form.value.strength).toBe("0.3");
+});

@@ -9,7 +9,7 @@ import { ApiError, importParameters } from "../api";
 import { t, whyOf } from "../texts";
 import type { Imported, Schemas } from "../wire";
 import { readAdvanced } from "./advanced";
-import { change, fill, filledBy, form, reuseWarnings } from "./form-state";
+import { change, endOutpainting, fill, filledBy, form, reuseWarnings } from "./form-state";
 import { fromImport, type Parameters } from "./parameters";
 import { beginFrom, removeSource, source } from "./source";
 import { takes, takesKnown } from "./takes";
@@ -26,6 +26,9 @@ export const offer = signal<Offer | null>(null);
 const ASKED_BYTES_MAX = 16 << 20;
 /** The last line of copied parameters. The node reads them; this only tells them from a prompt. */
 const PARAMETERS_LINE = /(?:^|\n)Steps: \d+, (?:[^\n]*, )?(?:Sampler|Seed|CFG scale): [^\n]*$/;
+
+/** The form has imported parameters, whose input image the user is still to choose. */
+let awaitsInput = false;
 
 export function say(words: string, other: Offer | null = null): void {
   filledBy.value = words;
@@ -75,6 +78,7 @@ function fillFrom(found: Found, file: File | null, other: Offer | null): void {
     ...(!file && source.value && !found.needs.includes("image") ? [t.value.inputImageKept] : []),
   ];
   fill(parameters, sentences.join(" "));
+  awaitsInput = found.needs.includes("image");
   reuseWarnings.value = warnings.map(({ code, message }) => t.value.importWarning(code, message));
   offer.value = other;
 }
@@ -124,7 +128,10 @@ export async function readPng(file: File): Promise<void> {
 export async function receiveSource(file: File, offers = true): Promise<void> {
   say("");
   const name = file.name || t.value.sourcePasted;
+  const replaces = source.value !== null && !awaitsInput;
   if (!(await beginFrom(file, name))) return;
+  if (replaces) endOutpainting();
+  awaitsInput = false;
   say(t.value.sourceTaken(name));
   const parameters = offers ? await parametersOf(file) : null;
   if (!parameters || filledBy.value !== t.value.sourceTaken(name)) return;

@@ -6,7 +6,7 @@ import { BlobPicture } from "../parts/blob-picture";
 import { Icon } from "../parts/icon";
 import { t } from "../texts";
 import { isUpscaleOnly } from "./advanced";
-import { form } from "./form-state";
+import { endOutpainting, form } from "./form-state";
 import { ImageInput } from "./image-input";
 import { percentOf } from "./mask";
 import { MaskDialog } from "./mask-dialog";
@@ -24,6 +24,7 @@ export function SourceField({ faults }: { faults: Faults }) {
   const chosen = source.value;
   const remove = () => {
     removeSource();
+    endOutpainting();
     // The button that had the focus goes with the picture.
     choose.current?.focus();
   };

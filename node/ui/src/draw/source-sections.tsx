@@ -2,7 +2,15 @@
 
 import { BlobPicture } from "../parts/blob-picture";
 import { t } from "../texts";
-import { type Choice, isChanged, RangeField, Section, SelectField } from "./advanced-fields";
+import {
+  type Choice,
+  isChanged,
+  OptionFields,
+  offered,
+  RangeField,
+  Section,
+  SelectField,
+} from "./advanced-fields";
 import { change, form } from "./form-state";
 import { levelOf } from "./mask";
 import type { Faults } from "./order";
@@ -20,6 +28,7 @@ export function SourceOptions({ source, faults }: Props) {
   return (
     <>
       <StrengthField source={source} faults={faults} />
+      <OptionFields names={offered("denoise")} faults={faults} />
       <div class="sections">
         {(source.mask || outpaints(form.value)) && <Inpainting source={source} faults={faults} />}
         <Outpainting source={source} faults={faults} />
@@ -113,9 +122,9 @@ function Outpainting({ source, faults }: Props) {
   const changed = MARGINS.filter(isChanged).map(
     (it) => `${labelOf(t.value, it)} ${form.value[it]}`,
   );
-  const offered = parameter("outpaint_left").available;
+  const { available } = parameter("outpaint_left");
   return (
-    <Section title={t.value.outpainting} summary={changed.join(t.value.comma)} offered={offered}>
+    <Section title={t.value.outpainting} summary={changed.join(t.value.comma)} offered={available}>
       <div class="outpaint">
         <OutpaintPreview source={source} />
         <div class="fields pair">

@@ -8,12 +8,12 @@
 import { signal } from "@preact/signals";
 import type { Texts } from "../texts/en";
 import type { Schemas, Takes } from "../wire";
+import { MARGINS } from "./source-options";
 import built from "./table.json";
 
 export type Parameter = Schemas["JobParameter"];
 export type BasicName = keyof typeof built.parameters;
 export type OptionName = keyof typeof built.options;
-export type Group = "Sampling" | "InputImage" | "ControlNet" | "Upscaling";
 
 export const BUILT_TABLE: Pick<Takes, "parameters" | "options"> = built;
 export const table = signal(BUILT_TABLE);
@@ -31,6 +31,12 @@ const SPECIAL: OptionName[] = [
   "upscale_width",
   "upscale_height",
   "upscale_control",
+  "denoise",
+  "mask_mode",
+  "mask_blur",
+  "mask_area",
+  "mask_padding",
+  ...MARGINS,
 ];
 
 export function parameter(name: BasicName | OptionName): Parameter {
@@ -39,14 +45,17 @@ export function parameter(name: BasicName | OptionName): Parameter {
 }
 
 /** Lists the options, in the order of the table. */
-export function optionNames(group?: Group): OptionName[] {
-  const names = Object.keys({ ...built.options, ...table.value.options }) as OptionName[];
-  return names.filter((name) => group === undefined || parameter(name).group === group);
+export function optionNames(): OptionName[] {
+  return Object.keys({ ...built.options, ...table.value.options }) as OptionName[];
 }
 
-/** Lists the options that need no code of their own. */
-export function plainOptions(group: Group): OptionName[] {
-  return optionNames(group).filter((name) => !SPECIAL.includes(name));
+/**
+ * Lists the options that need no code of their own, of the group that has `member`. A group's name
+ * is only a heading, which the server may reword.
+ */
+export function plainOptions(member: OptionName): OptionName[] {
+  const { group } = parameter(member);
+  return optionNames().filter((name) => parameter(name).group === group && !SPECIAL.includes(name));
 }
 
 export function rangeOf(name: BasicName | OptionName): { least: number; most: number } {

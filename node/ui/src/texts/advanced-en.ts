@@ -45,6 +45,7 @@ export const advancedEn = {
   upscale_scheduler: "Upscale schedule",
   upscale_control: "Tile ControlNet",
   upscale_control_scale: "Tile scale",
+  sizeGenerated: "Generated at",
   sizeBeforeUpscaling: "Size before upscaling",
   upscaleThis: "Upscale …",
 

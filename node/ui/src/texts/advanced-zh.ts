@@ -47,6 +47,7 @@ export const advancedZh: typeof advancedEn = {
   upscale_scheduler: "放大调度器",
   upscale_control: "Tile ControlNet 模型",
   upscale_control_scale: "Tile 权重",
+  sizeGenerated: "生成尺寸",
   sizeBeforeUpscaling: "放大前尺寸",
   upscaleThis: "高清放大……",
 

@@ -2,14 +2,7 @@
 
 import { advancedOfJob } from "../draw/advanced";
 import { cfgScale } from "../draw/guidance";
-import {
-  defaultOf,
-  displayValue,
-  labelOf,
-  type OptionName,
-  optionNames,
-  plainOptions,
-} from "../draw/table";
+import { defaultOf, displayValue, labelOf, type OptionName, optionNames } from "../draw/table";
 import { isToy } from "../draw/toy";
 import { model } from "../format";
 import type { Texts } from "../texts/en";
@@ -37,6 +30,19 @@ export interface Subject {
 
 type Entry = [label: string, value: string | number | false | null | undefined, kind?: Row["kind"]];
 
+/** The options that share a row or show their default. Every other one gets a row if it is set. */
+const SHOWN_APART: OptionName[] = [
+  "sampler",
+  "scheduler",
+  "noise",
+  "control",
+  "control_start",
+  "control_end",
+  "control_preprocess",
+  "canny_low",
+  "canny_high",
+];
+
 export function parameterRows(subject: Subject, t: Texts, takes: Takes): Row[] {
   const entries = subject.job.pool ? ofPool(subject, t) : ofEngine(subject, t, takes);
   return entries.flatMap(([label, value, kind]) =>
@@ -58,11 +64,14 @@ function ofPool({ job, seed, size }: Subject, t: Texts): Entry[] {
     [t.guidance, job.guidance],
     [t.begun, job.image, "input"],
     [t.mask, job.mask, "mask"],
+    [t.strength, job.strength],
+    ...options(optionNames(), job, t),
   ];
 }
 
 function ofEngine(subject: Subject, t: Texts, takes: Takes): Entry[] {
   const { job } = subject;
+  const others = optionNames().filter((name) => !SHOWN_APART.includes(name));
   return [
     [t.prompt, job.prompt],
     [t.negative, job.negative_prompt],
@@ -71,9 +80,8 @@ function ofEngine(subject: Subject, t: Texts, takes: Takes): Entry[] {
     [t.begun, job.image, "input"],
     [t.mask, job.mask, "mask"],
     [t.strength, job.strength],
-    ...options(optionNames("InputImage"), job, t),
     ...controlNet(job, t),
-    ...upscaling(job, t),
+    ...options(others, job, t),
     [t.viewerModel, job.model && versionName(job.model, takes, t)],
     [t.noise, advancedOfJob(job).noise],
     ...weights("LoRA", job.lora_digests, t),
@@ -111,16 +119,18 @@ function sampling({ job, seed, size }: Subject, t: Texts, takes: Takes): Entry[]
   const fields = advancedOfJob(job);
   const hasFirstPass = !fields.upscale_only;
   const defaultSteps = (job.model === takes.model && takes.steps) || t.stepsDefault;
-  const requested = fields.upscale_by === "" && (sizeText(job) || t.stepsDefault);
+  const upscales = fields.upscale_by !== "";
+  const kept = sizeText({ width: job.result_width ?? 0, height: job.result_height ?? 0 });
+  const requested = !upscales && (kept || sizeText(job) || t.stepsDefault);
   return [
     [t.seed, seed ?? job.seed],
     [t.count, seed === undefined && job.count > 1 && job.count],
     [t.size, size ? sizeText(size) : requested],
+    [upscales ? t.sizeBeforeUpscaling : t.sizeGenerated, (upscales || kept) && sizeText(job)],
     [t.steps, hasFirstPass && (job.steps || defaultSteps)],
     [t.guidance, job.guidance && t.guidanceWithCfg(job.guidance, cfgScale(job.guidance))],
     [t.sampler, hasFirstPass && displayValue("sampler", fields.sampler)],
     [t.scheduler, hasFirstPass && displayValue("scheduler", fields.scheduler)],
-    ...options(plainOptions("Sampling"), job, t),
   ];
 }
 
@@ -128,9 +138,6 @@ function controlNet(job: Job, t: Texts): Entry[] {
   if (!job.control) return [];
   const span = (from: OptionName, to: OptionName) =>
     `${job[from] ?? defaultOf(from)}–${job[to] ?? defaultOf(to)}`;
-  const others = plainOptions("ControlNet").filter(
-    (it) => it !== "control_start" && it !== "control_end",
-  );
   return [
     ["ControlNet", job.control],
     [t.controlImage, job.control_image, "control"],
@@ -139,17 +146,20 @@ function controlNet(job: Job, t: Texts): Entry[] {
       t.control_preprocess,
       job.control_preprocess === "canny" && `${t.canny}, ${span("canny_low", "canny_high")}`,
     ],
-    ...options(others, job, t),
   ];
 }
 
-function upscaling(job: Job, t: Texts): Entry[] {
-  if (advancedOfJob(job).upscale_by === "") return [];
-  return [[t.sizeBeforeUpscaling, sizeText(job)], ...options(optionNames("Upscaling"), job, t)];
-}
-
 function options(names: OptionName[], job: Job, t: Texts): Entry[] {
-  return names.map((name) => [labelOf(t, name), displayValue(name, String(job[name] ?? ""))]);
+  const choices: Record<string, string> = {
+    "mask_area whole": t.maskAreaWhole,
+    "mask_area masked": t.maskAreaMasked,
+    "mask_mode hard": t.maskModeHard,
+    "mask_mode soft": t.maskModeSoft,
+  };
+  return names.map((name) => {
+    const value = String(job[name] ?? "");
+    return [labelOf(t, name), choices[`${name} ${value}`] ?? displayValue(name, value)];
+  });
 }
 
 function weights(type: string, digests: Record<string, string> | undefined, t: Texts): Entry[] {

@@ -2,7 +2,7 @@
 
 import { call, getPicture } from "../api";
 import { chooseControlImage, control, reuseControlImage } from "../draw/control-image";
-import { change, fill, fillings, form, reuseWarnings } from "../draw/form-state";
+import { change, endOutpainting, fill, fillings, form, reuseWarnings } from "../draw/form-state";
 import type { Tile } from "../draw/gallery-state";
 import { fromJob } from "../draw/parameters";
 import { opened } from "../draw/picture";
@@ -28,6 +28,7 @@ export async function reuseParameters({ job, index }: Tile): Promise<void> {
 export async function sendToInput(tile: Tile): Promise<void> {
   openForm();
   change({ upscale_only: false });
+  endOutpainting();
   const name = fileName(tile);
   if (await beginFromPicture(tile.picture.url, name)) say(t.value.sourceTaken(name));
   fillings.value += 1;
