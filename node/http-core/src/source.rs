@@ -40,7 +40,8 @@ impl Given {
         let strength = fields.float("strength");
         if image.is_none() && (mask.is_some() || strength.is_some()) {
             let message =
-                "image: expected an input image with mask or strength, got none".to_owned();
+                "image: expected an input image with mask or strength; add one, or remove them"
+                    .to_owned();
             fields.fault("image", message, "missing");
         }
         // 0 leaves it to the default on the wire, and here it is a number that somebody wrote.

@@ -44,17 +44,27 @@ pub struct OptionError {
     pub expected: String,
     /// What was given.
     pub got: String,
+    /// What to do about a rule between options. The message has it instead of `expected` and `got`.
+    advice: Option<&'static str>,
 }
 
 impl OptionError {
     fn new(name: &str, expected: impl fmt::Display, got: impl fmt::Display) -> OptionError {
-        OptionError { name: name.to_owned(), expected: expected.to_string(), got: got.to_string() }
+        let (expected, got) = (expected.to_string(), got.to_string());
+        OptionError { name: name.to_owned(), expected, got, advice: None }
+    }
+
+    fn advise(self, advice: &'static str) -> OptionError {
+        OptionError { advice: Some(advice), ..self }
     }
 }
 
 impl fmt::Display for OptionError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}: expected {}, got {}", self.name, self.expected, self.got)
+        match self.advice {
+            Some(advice) => write!(out, "{}: {advice}", self.name),
+            None => write!(out, "{}: expected {}, got {}", self.name, self.expected, self.got),
+        }
     }
 }
 

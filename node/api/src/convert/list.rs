@@ -71,7 +71,7 @@ fn parse(request: &wire::ListJobsRequest) -> Result<(BTreeSet<PhaseKind>, usize,
         faults.push(format!("limit {limit}: expected 1 to {LIST_JOBS_MAX}, or 0 for 100"));
     }
     if !request.pool.is_empty() && !request.served_model.is_empty() {
-        faults.push("expected either pool or served_model, got both".to_owned());
+        faults.push("expected either pool or served_model, got both; remove one".to_owned());
     }
     let mut phases = BTreeSet::new();
     for number in &request.phases {

@@ -39,7 +39,8 @@ pub fn describe_fault(fault: &Fault) -> Message {
 
 /// Describes an invalid sampler, ControlNet or upscale option.
 pub fn describe_option(error: &OptionError) -> Message {
-    errors::option_invalid(&error.name, &error.expected, &error.got)
+    let message = errors::option_invalid(&error.name, &error.expected, &error.got);
+    Message { text: error.to_string(), ..message }
 }
 
 /// Describes why a name does not select one of the `known` LoRAs.
@@ -49,5 +50,25 @@ pub(crate) fn describe_unknown_lora(name: &str, error: &UnknownLora, known: &[St
         candidates if error.is_ambiguous() => errors::lora_ambiguous(name, candidates),
         _ if known.is_empty() => errors::lora_none_loaded(name),
         available => errors::lora_unknown(name, available),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use atelier_prompt::options;
+    use atelier_proto::client::v1 as wire;
+
+    #[test]
+    fn a_rule_between_options_says_what_to_do_and_keeps_its_code() {
+        let source = wire::Source { image: "a".into(), strength: 0.5, ..Default::default() };
+        let mut job = wire::TextToImage { source: Some(source), ..Default::default() };
+        options::set(&mut job, "denoise", "0.5").expect("it is valid alone");
+
+        let Message { coded, text } =
+            describe_option(&options::normalize(&mut job).expect_err("they conflict"));
+
+        assert_eq!(text, "denoise: cannot be combined with strength; remove one of them");
+        assert_eq!((coded.code.as_str(), coded.args["got"].as_str()), ("option_invalid", "both"));
     }
 }

@@ -85,24 +85,28 @@ pub(super) fn normalize(image: &mut wire::TextToImage) -> Result<(), OptionError
     image.editing.take_if(|editing| *editing == wire::Editing::default());
     let Some(editing) = &image.editing else { return Ok(()) };
     let Some(source) = &image.source else {
-        let expected = "an input image for denoise, outpainting and the options of a mask";
-        return Err(OptionError::new("image", expected, "none"));
+        let advice = "denoise, outpainting and the mask options need an input image; add one, or \
+                      remove them";
+        return Err(OptionError::new("image", "an input image", "none").advise(advice));
     };
     if editing.denoise > 0.0 && source.strength != 0.0 {
-        return Err(OptionError::new("denoise", "either it or strength", "both"));
+        let advice = "cannot be combined with strength; remove one of them";
+        return Err(OptionError::new("denoise", "either it or strength", "both").advise(advice));
     }
     let has_area = has_mask(image) || outpaints(image);
     let shapes_area = editing.mask_blur > 0 || !editing.mask_area.is_empty();
     if (shapes_area && !has_area) || (!editing.mask_mode.is_empty() && !has_mask(image)) {
-        let expected = "a mask for mask_mode, mask_blur and mask_area";
-        return Err(OptionError::new("mask", expected, "none"));
+        let advice = "mask_mode, mask_blur and mask_area need a mask; add one, or remove them";
+        return Err(OptionError::new("mask", "a mask", "none").advise(advice));
     }
     if editing.mask_padding > 0 && editing.mask_area.is_empty() {
-        return Err(OptionError::new("mask_area", "masked, since mask_padding is set", "whole"));
+        let advice = "must be masked for mask_padding; set it to masked, or remove mask_padding";
+        return Err(OptionError::new("mask_area", "masked", "whole").advise(advice));
     }
     if image.upscale.is_some() && blends(image) {
-        let expected = "a job of its own after a soft mask, mask_blur, mask_area or outpainting";
-        return Err(OptionError::new("upscale", expected, "both in one job"));
+        let advice = "cannot be combined with a soft mask, mask_blur, mask_area or outpainting; \
+                      edit the image first, then upscale the result in a second job";
+        return Err(OptionError::new("upscale", "two jobs", "one").advise(advice));
     }
     // The margins hold nothing worth keeping.
     if outpaints(image)

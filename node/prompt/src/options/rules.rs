@@ -84,14 +84,13 @@ fn check_control(control: &wire::Control, has_mask: bool) -> Result<(), OptionEr
     let is_canny = !control.preprocess.is_empty();
     if control.name.is_empty() {
         let expected = "the name of the ControlNet that the control image or option is for";
-        return Err(OptionError::new("control", expected, "none"));
+        let advice = "a control image or option needs a ControlNet; name one, or remove them";
+        return Err(OptionError::new("control", expected, "none").advise(advice));
     }
     if control.image.is_empty() && (is_canny || !has_mask) {
-        let expected = match is_canny {
-            true => "an image for canny to detect edges in",
-            false => "an image for the ControlNet (a Tile ControlNet belongs in upscale_control)",
-        };
-        return Err(OptionError::new("control_image", expected, "none"));
+        let advice = "the ControlNet needs an image; add one, or for a Tile ControlNet use \
+                      upscale_control instead of control";
+        return Err(OptionError::new("control_image", "an image", "none").advise(advice));
     }
     let end = or(control.end, 1.0);
     if control.start >= end {
@@ -99,11 +98,8 @@ fn check_control(control: &wire::Control, has_mask: bool) -> Result<(), OptionEr
         return Err(OptionError::new("control_start", expected, control.start));
     }
     if !is_canny && (control.canny_low > 0 || control.canny_high > 0) {
-        return Err(OptionError::new(
-            "control_preprocess",
-            "canny, since its thresholds are set",
-            "none",
-        ));
+        let advice = "canny_low and canny_high need canny; set it to canny, or remove them";
+        return Err(OptionError::new("control_preprocess", "canny", "none").advise(advice));
     }
     if control.canny_low > control.canny_high {
         let expected = format_args!("at most canny_high, which is {}", control.canny_high);
@@ -113,14 +109,22 @@ fn check_control(control: &wire::Control, has_mask: bool) -> Result<(), OptionEr
 }
 
 fn check_upscale(upscale: &wire::Upscale) -> Result<(), OptionError> {
-    let expected = "a factor, or else upscale_width and upscale_height";
-    let both = "a number, since the other side is set";
+    let factor = |got, advice| {
+        let expected = "a factor, or else upscale_width and upscale_height";
+        Err(OptionError::new("upscale", expected, got).advise(advice))
+    };
+    let side = |name| {
+        let advice = "the final size needs both sides; add this one, or use the factor upscale";
+        Err(OptionError::new(name, "a number", "none").advise(advice))
+    };
     match (upscale.factor > 0.0, upscale.width > 0, upscale.height > 0) {
         (true, false, false) | (false, true, true) => {}
-        (true, ..) => return Err(OptionError::new("upscale", expected, "both")),
-        (false, true, false) => return Err(OptionError::new("upscale_height", both, "none")),
-        (false, false, true) => return Err(OptionError::new("upscale_width", both, "none")),
-        (false, ..) => return Err(OptionError::new("upscale", expected, "neither")),
+        (true, ..) => return factor("both", "cannot be combined with a final size; remove one"),
+        (false, true, false) => return side("upscale_height"),
+        (false, false, true) => return side("upscale_width"),
+        (false, ..) => {
+            return factor("neither", "the upscaling options need it; set a factor such as 2");
+        }
     }
     if let Some(control) = &upscale.control {
         let wire::Control { name, scale, file, .. } = control.clone();

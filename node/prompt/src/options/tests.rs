@@ -62,14 +62,18 @@ fn an_error_names_the_option_and_what_is_valid() {
     check(&[("sampler", "heun")], "sampler: expected one of euler, res_multistep, dpmpp_2m,");
     check(&[("shift", "NaN")], "shift: expected a number from 0.1 to 20, got \"NaN\"");
     check(&[("control", "union:0")], "control: expected NAME or NAME:SCALE");
-    check(&[("control", "union")], "control_image: expected an image");
-    check(&[("control_image", "ab")], "control: expected the name of the ControlNet");
-    check(&[("upscale_width", "256")], "upscale_height: expected a number");
-    check(&[("upscale_steps", "4")], "upscale: expected a factor");
-    check(&[("upscale", "2"), ("upscale_width", "256")], "upscale: expected a factor");
+    check(&[("control", "union")], "control_image: the ControlNet needs an image; add one");
+    check(
+        &[("control_image", "ab")],
+        "control: a control image or option needs a ControlNet; name",
+    );
+    check(&[("upscale_width", "256")], "upscale_height: the final size needs both sides; add");
+    check(&[("upscale_steps", "4")], "upscale: the upscaling options need it; set");
+    check(&[("upscale", "2"), ("upscale_width", "256")], "upscale: cannot be combined with");
     let controlled = |more| [("control", "union"), ("control_image", "ab"), more];
     check(&controlled(("control_start", "1")), "control_start: expected less than");
-    check(&controlled(("canny_low", "50")), "control_preprocess: expected canny");
+    check(&controlled(("canny_low", "50")), "control_preprocess: canny_low and canny_high need");
+    check(&[("denoise", "0.5")], "image: denoise, outpainting and the mask options need an input");
 }
 
 #[test]
