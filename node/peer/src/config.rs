@@ -461,8 +461,23 @@ impl Config {
     pub fn read(sources: &Sources) -> (Self, Vec<Fault>) {
         let mut config = Self::default();
         let mut faults = sources::apply_all(&mut config, sources);
+        config.normalize_schemes(&mut faults);
         config.check_relations(&mut faults);
         (config, faults)
+    }
+
+    /// Gives the nodes' URLs the scheme `http`, which the cluster stores even if it uses TLS.
+    fn normalize_schemes(&mut self, faults: &mut Vec<Fault>) {
+        let peers = self.peers.iter_mut().map(|peer| ("peers", &mut peer.address));
+        let learners = self.learners.iter_mut().map(|url| ("learners", url));
+        let urls = peers.chain(learners).chain([("listen.advertise", &mut self.listen.advertise)]);
+        for (key, url) in urls.filter(|(_, url)| url.starts_with("https://")) {
+            if !self.tls.are_named() {
+                let expected = "http://, or tls.certificate and tls.key to turn TLS on";
+                faults.push(Fault::relation(key, expected, url.clone()));
+            }
+            *url = url.replacen("https://", "http://", 1);
+        }
     }
 
     /// The address that others dial: `listen.advertise`, else this node's entry of `peers`, else
@@ -595,8 +610,10 @@ impl Config {
         let uses_active_version =
             self.engine.paths().next().is_none() && (self.joins() || self.has_stored_model());
         if self.engine.generates_images() && !self.engine.names_a_model() && !uses_active_version {
-            let expected = "a directory, file or hub id (or all of engine.transformer, engine.text_encoder_file \
-                            and engine.vae; or engine.enabled = false for a node that only votes)";
+            let expected = "a directory, a file or a Hugging Face id, as in --model \
+                            Tongyi-MAI/Z-Image-Turbo (or all of engine.transformer, \
+                            engine.text_encoder_file and engine.vae; or --no-engine for a node \
+                            that only votes)";
             fault("engine.model", expected, "nothing".to_owned());
         }
         let (backend, devices) = (self.engine.backend, &self.engine.devices);

@@ -128,8 +128,13 @@ pub(super) fn peers_text(peers: &[Member]) -> String {
     peers.iter().map(peer).collect::<Vec<_>>().join(",")
 }
 
+/// Reads a node's URL, and keeps its scheme, `http` or `https`, until the TLS settings are known.
+fn node_url(text: &str) -> Option<String> {
+    address_of(&text.replacen("https://", "http://", 1)).map(|_| text.to_owned())
+}
+
 fn address_or_nothing(text: &str) -> Option<String> {
-    if text.is_empty() { Some(String::new()) } else { address_of(text) }
+    if text.is_empty() { Some(String::new()) } else { node_url(text) }
 }
 
 fn path(text: &str) -> Option<std::path::PathBuf> {

@@ -29,8 +29,9 @@ fn check(file: &str, environment: &[(&str, &str)], flags: &[(&str, &str)], expec
 }
 
 const NO_ID: &str = "node: expected this node's id, unique in the cluster (such as node = 1, or --node 1), got nothing";
-const NO_MODEL: &str = "engine.model: expected a directory, file or hub id (or all of engine.transformer, \
-                        engine.text_encoder_file and engine.vae; or engine.enabled = false for a node that \
+const NO_MODEL: &str = "engine.model: expected a directory, a file or a Hugging Face id, as in --model \
+                        Tongyi-MAI/Z-Image-Turbo (or all of engine.transformer, \
+                        engine.text_encoder_file and engine.vae; or --no-engine for a node that \
                         only votes), got nothing";
 
 #[test]
@@ -409,6 +410,23 @@ fn every_default_is_within_its_own_range() {
     let defaults = Config::default().to_commented_toml().replacen("# node = 0", "node = 1", 1);
     let printed = defaults.replacen("enabled = true", "enabled = false", 1);
     assert!(Config::load(&sources(&printed, &[], &[])).is_ok(), "{printed}");
+}
+
+#[test]
+fn urls_of_nodes_may_have_https_only_with_tls() {
+    let urls = [
+        ("peers", "1=https://a:1"),
+        ("learners", "https://b:1,http://c:1"),
+        ("listen.advertise", "https://a:1"),
+    ];
+    let tls = with_required("tls.certificate = 'a.pem'\ntls.key = 'a.key'\ntls.ca = 'ca.pem'");
+    let config = Config::load(&sources(&tls, &[], &urls)).expect("valid");
+    assert_eq!([&config.peers[0].address, &config.listen.advertise], ["http://a:1"; 2]);
+    assert_eq!(config.learners, ["http://b:1", "http://c:1"]);
+
+    let faults = Config::load(&sources(&with_required(""), &[], &urls)).expect_err("no TLS").0;
+    assert_eq!(Vec::from_iter(faults.iter().map(|it| it.key.as_str())), urls.map(|it| it.0));
+    assert!(faults[0].text.contains("tls.certificate"), "{}", faults[0]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The keys outside any table.
 
-use super::{Field, Kind, address_or_nothing, path, path_text, quote};
+use super::{Field, Kind, address_or_nothing, node_url, path, path_text, quote};
 use crate::config::{LogFormat, Member};
 use atelier_ports::dial::address_of;
 use atelier_state::limits;
@@ -210,7 +210,7 @@ fn parse_peers(text: &str) -> Option<Vec<Member>> {
     let peer = |part: &str| {
         let (id, address) = part.trim().split_once('=')?;
         let id = id.parse().ok().filter(|id| *id > 0)?;
-        Some(Member { id, address: address_of(address)? })
+        Some(Member { id, address: node_url(address)? })
     };
     let peers: Vec<Member> = text.split(',').map(peer).collect::<Option<_>>()?;
     (peers.len() <= limits::NODES_MAX).then_some(peers)
@@ -218,7 +218,7 @@ fn parse_peers(text: &str) -> Option<Vec<Member>> {
 
 fn addresses(text: &str) -> Option<Vec<String>> {
     let urls = text.split(',').map(str::trim).filter(|url| !url.is_empty());
-    let addresses: Vec<String> = urls.map(address_of).collect::<Option<_>>()?;
+    let addresses: Vec<String> = urls.map(node_url).collect::<Option<_>>()?;
     (addresses.len() <= limits::NODES_MAX).then_some(addresses)
 }
 

@@ -10,7 +10,7 @@ pub(super) const FIELDS: &[Field] = &[
         path_text,
         tls.certificate,
         "This node's certificate, followed by any intermediates. It enables TLS on both ports\n\
-         and must cover the node's host names. URLs in the configuration stay http://host:port.\n\
+         and must cover the node's host names. Nodes' URLs may then have http:// or https://.\n\
          Replaced files are reloaded within seconds."
     ),
     text!(
