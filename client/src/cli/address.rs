@@ -2,6 +2,8 @@
 
 use std::net::Ipv6Addr;
 
+use crate::cli::failure::{Exit, Failure};
+
 /// Where an address leads: two spellings of one place are equal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
@@ -12,7 +14,8 @@ pub(crate) struct Place {
 impl Place {
     /// `None` for what is no address of a member.
     pub(crate) fn of(address: &str) -> Option<Self> {
-        let (host, port) = split(address)?;
+        let address = as_http(address);
+        let (host, port) = split(&address)?;
         let v6 = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = match v6.and_then(|v6| v6.parse::<Ipv6Addr>().ok()) {
             Some(v6) => v6.to_string(),
@@ -29,6 +32,27 @@ pub(crate) fn same(one: &str, other: &str) -> bool {
         address.split_once("://").map_or(address, |(_, place)| place)
     }
     place(one) == place(other)
+}
+
+/// Reads a node's URL, and keeps its scheme, `http` or `https`, for [`of_member`].
+pub(crate) fn node_url(text: &str) -> Result<String, String> {
+    address(&as_http(text)).map(|_| text.to_owned())
+}
+
+/// Returns a node's URL as the cluster stores it, which is with `http` even if it uses TLS.
+///
+/// # Errors
+/// For `https` without TLS, which would look encrypted and not be. `tls_flag` turns TLS on.
+pub(crate) fn of_member(url: &str, has_tls: bool, tls_flag: &str) -> Result<String, Failure> {
+    if url.starts_with("https://") && !has_tls {
+        let hint = format!("add {tls_flag}; for a cluster without TLS, use {}", as_http(url));
+        return Err(Failure::new(Exit::Usage, format!("{url} needs TLS, which is off")).hint(hint));
+    }
+    Ok(as_http(url))
+}
+
+pub(crate) fn as_http(url: &str) -> String {
+    url.replacen("https://", "http://", 1)
 }
 
 /// Reads the address of a member as strictly as the cluster does.

@@ -18,6 +18,7 @@ use crate::cli::demo::args::DemoArgs;
 use crate::cli::deploy::args::DeployArgs;
 use crate::cli::doctor::args::DoctorArgs;
 use crate::cli::drill::args::DrillArgs;
+use crate::cli::help;
 use crate::cli::job::args::{GenerateArgs, JobArgs, JobCommand};
 use crate::cli::lora::args::LoraArgs;
 use crate::cli::manual::{CompletionsArgs, ManArgs};
@@ -70,10 +71,13 @@ impl Args {
         })
     }
 
-    /// Help and wrong uses are printed before the arguments are known, so `--no-color` is looked for first.
+    /// Help and errors are printed before the arguments are known, so the flags that affect them are
+    /// looked for first.
     fn parser() -> clap::Command {
-        let is_plain = std::env::args_os().any(|word| word == "--no-color");
-        Self::command().color(if is_plain { ColorChoice::Never } else { ColorChoice::Auto })
+        let has = |flag: &str| std::env::args_os().any(|word| word == flag);
+        let color = if has("--no-color") { ColorChoice::Never } else { ColorChoice::Auto };
+        let root = help::grouped(Self::command()).color(color);
+        if has("-h") { help::shortened(root) } else { root }
     }
 
     /// Reads these words and the environment. What a flag names wins over what the environment
@@ -154,6 +158,7 @@ fn with_output_tip(mut error: clap::Error) -> clap::Error {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Generate an image from a prompt and wait for it
+    #[command(after_help = help::GENERATE_EXAMPLES)]
     Generate(Box<GenerateArgs>),
     /// Submit, list, watch, fetch, cancel, retry, delete and purge jobs
     Job(JobArgs),

@@ -21,6 +21,7 @@ mod drill;
 mod failure;
 #[cfg(test)]
 mod fixtures;
+mod help;
 mod holders;
 mod job;
 mod lora;

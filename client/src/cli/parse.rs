@@ -3,6 +3,10 @@
 use std::time::Duration;
 
 use atelier_client::NodeId;
+use atelier_prompt::options::SIDES;
+
+/// A seed as it was given; `None` is -1, which asks for a random one.
+pub(crate) type Seed = Option<u64>;
 
 /// Reads a whole number of this range, and says which it is.
 pub(crate) fn whole<N: TryFrom<u64>>(text: &str, least: u64, most: u64) -> Result<N, String> {
@@ -10,6 +14,24 @@ pub(crate) fn whole<N: TryFrom<u64>>(text: &str, least: u64, most: u64) -> Resul
     number
         .and_then(|number| N::try_from(number).ok())
         .ok_or_else(|| format!("expected a whole number from {least} to {most}"))
+}
+
+/// Reads a seed, or -1.
+pub(crate) fn seed(text: &str) -> Result<Seed, String> {
+    match text {
+        "-1" => Ok(None),
+        _ => whole(text, 0, u64::MAX).map(Some).map_err(|why| format!("{why}, or -1 for random")),
+    }
+}
+
+/// Reads `256` or `1024x768`.
+pub(crate) fn size(text: &str) -> Result<(u32, u32), String> {
+    let side = |text: &str| text.trim().parse().ok().filter(|side: &u32| SIDES.contains(side));
+    let (width, height) = text.split_once(['x', 'X', '×']).unwrap_or((text, text));
+    side(width).zip(side(height)).ok_or_else(|| {
+        let (least, most) = SIDES.into_inner();
+        format!("expected 256 or 1024x768, each side from {least} to {most}")
+    })
 }
 
 /// Reads what to draw: a shell makes nothing of a variable that is not set, and a picture of nothing is seldom meant.
@@ -49,6 +71,21 @@ pub(crate) fn node(text: &str) -> Result<NodeId, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_size_is_one_side_or_two() {
+        assert_eq!((size("256"), size("1024x768")), (Ok((256, 256)), Ok((1024, 768))));
+        assert_eq!(size("1920 × 1080"), Ok((1920, 1080)));
+        for text in ["", "x", "256x", "48", "256x2064", "64x64x64", "-64"] {
+            assert!(size(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_only_negative_seed_is_minus_one() {
+        assert_eq!((seed("0"), seed("-1")), (Ok(Some(0)), Ok(None)));
+        assert!(seed("-2").is_err_and(|why| why.ends_with("or -1 for random")));
+    }
 
     #[test]
     fn times_are_read_with_their_units() {

@@ -63,3 +63,25 @@ fn a_model_that_the_nodes_would_not_load_is_refused() {
     }
     init(home.path(), "studio --bundles --model owner/name", 0);
 }
+
+#[test]
+fn init_takes_https_addresses_only_for_a_secure_cluster() {
+    let home = tempfile::tempdir().unwrap();
+    let init = |more: &[&str]| {
+        let sites = "--site a=https://a:7861,https://b:7861 --site c=https://c:7861";
+        let mut command = atelier(&["cluster", "init", "studio", "--witness", "https://w:7861"]);
+        command.args(sites.split(' ')).args(more).current_dir(home.path());
+        command.env("XDG_CONFIG_HOME", home.path()).output().unwrap()
+    };
+
+    let plain = init(&[]);
+    assert_eq!(code(&plain), 2);
+    assert!(stderr(&plain).contains("hint: add --secure"), "{}", stderr(&plain));
+
+    let secure = init(&["--secure"]);
+    assert_eq!(code(&secure), 0, "{}", stderr(&secure));
+    let configs = [1, 4].map(|node| read_to_string(home.path().join(format!("peer-{node}.toml"))));
+    for config in configs.map(Result::unwrap) {
+        assert!(config.contains("http://a:7861") && !config.contains("https://"), "{config}");
+    }
+}

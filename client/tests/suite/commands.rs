@@ -139,6 +139,19 @@ fn help_is_as_recorded() {
 }
 
 #[test]
+fn the_short_help_of_generate_fits_a_screen_and_has_examples() {
+    let help = |flag| stdout(&atelier(&["generate", flag]).output().unwrap());
+    let short = help("-h");
+    assert!(short.lines().count() < 24 && short.lines().all(|line| line.len() <= 80), "{short}");
+    assert!(short.contains("Examples:\n  atelier generate ") && !short.contains("--sampler"));
+
+    let long = help("--help");
+    let section = long.split("\n\n").find(|section| section.starts_with("Input image:")).unwrap();
+    assert!(section.contains("--image <FILE>") && section.contains("--mask <FILE>"), "{long}");
+    assert!(long.contains("--sampler"));
+}
+
+#[test]
 fn json_is_as_recorded() {
     let (world, peers) = cluster(2);
     submit(&peers[0], JOB);
@@ -480,6 +493,9 @@ fn exit_codes_are_as_documented() {
     check("none", None, &["generate", "a cat", "--job-id", above, "--async"], 2, overflow);
     check("none", None, &["job", "cancel", above], 2, overflow);
     check("none", None, &["job", "show", OTHER_JOB], 3, "hint: `atelier job list`");
+    let model = refuse(Code::NotFound, "no such model version");
+    check("submit", model, again, 3, "hint: `atelier model list`");
+    check("none", None, &["member", "add", "https://127.0.0.1:9"], 2, "hint: add --ca FILE");
     check("none", None, &["member", "promote", "9"], 3, "there is no member 9");
     check("promote_member", Some(busy), &["member", "promote", "1"], 4, "the leader is at http");
     check("submit", refuse(Code::AlreadyExists, "the key is taken"), again, 4, "another --idem");

@@ -168,7 +168,7 @@ fn the_demo_draws_and_leaves_nobody_behind() {
         "decode",
         "fetch",
         "export ATELIER_ENDPOINTS=http://127.0.0.1:",
-        "--model DIR",
+        "--model Tongyi-MAI/Z-Image-Turbo",
         "toy",
     ] {
         assert!(text.contains(words), "expected {words:?} in {text}");

@@ -275,6 +275,28 @@ fn status_fits_100_columns_with_long_names_and_addresses() {
 }
 
 #[test]
+fn doctor_shows_a_dead_node_first_and_counts_what_is_fine() {
+    let (world, mut peers) = cluster(3);
+    for member in &mut lock(&world).members {
+        member.model = TOY.to_owned();
+        member.alive = member.node != 3;
+    }
+    peers[2].kill();
+
+    let mut terminal = Terminal::start(&peers[0], &["doctor"]);
+    terminal.until("is the toy model");
+
+    assert_eq!(terminal.ended(), Some(2));
+    let shown = &terminal.shown;
+    assert!(shown.starts_with("fail  node 3, answers: "), "{shown}");
+    assert!(shown.contains("      - cluster, quorum: 2 of 3 voters alive"), "{shown}");
+    assert_eq!(shown.lines().filter(|line| line.starts_with("ok ")).count(), 1, "{shown}");
+    assert!(shown.lines().all(|line| line.chars().count() <= 120), "{shown}");
+    let piped = stdout(&run(&peers[0], &["doctor"]));
+    assert!(piped.contains("\nwarn\tcluster\tquorum\t") && piped.contains("\nok\t"), "{piped}");
+}
+
+#[test]
 fn colours_can_be_refused() {
     let fails = "cluster recover --config a --atelierd /nowhere";
     for (words, last) in [("--help", "Exit codes"), ("nonsense", "--help"), (fails, "PATH")] {

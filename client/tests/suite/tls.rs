@@ -119,6 +119,11 @@ fn the_command_line_speaks_tls_where_an_authority_is_named() {
     let told = stdout(&output);
     assert_eq!(told.matches("127.0.0.1:").count(), 1, "under both schemes it is one peer: {told}");
 
+    let add = ["member", "add", "https://127.0.0.1:9", "--endpoints", &address];
+    let output = asked(&[&add[..], &files[..]].concat());
+    assert_eq!(code(&output), 0, "{}", stderr(&output));
+    assert!(peer.calls("add_member")[0].starts_with("http://127.0.0.1:9"));
+
     let output = asked(&["status", "--endpoints", &address]);
     assert_eq!(code(&output), 2);
     assert!(stderr(&output).contains("--ca FILE"), "{}", stderr(&output));

@@ -69,19 +69,19 @@ pub(crate) enum ClusterCommand {
 pub(crate) struct InitArgs {
     /// Cluster name
     pub(crate) name: String,
-    /// Each node's advertised gRPC address, http://host:port
+    /// Each node's advertised gRPC address, http://host:port; with --secure, https:// works too
     #[arg(
         required_unless_present = "sites",
         conflicts_with_all = ["sites", "manual_failover"],
         value_name = "URL",
-        value_parser = address::address
+        value_parser = address::node_url
     )]
     pub(crate) peers: Vec<String>,
     /// A region and its nodes: the first votes, the others are learners. Repeatable; the first site is the primary
     #[arg(long = "site", value_name = "NAME=URL,…", value_parser = layout::site)]
     pub(crate) sites: Vec<Site>,
     /// A voter without an engine, at a site of its own
-    #[arg(long, value_name = "URL", value_parser = address::address)]
+    #[arg(long, value_name = "URL", value_parser = address::node_url)]
     pub(crate) witness: Option<String>,
     /// Give only the primary site a vote; after its loss, run `atelier cluster recover` at another
     #[arg(long, conflicts_with_all = ["witness", "accept_two_voters"])]

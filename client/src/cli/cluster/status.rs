@@ -18,7 +18,7 @@ use crate::cli::output::json::model::RolloutView;
 use crate::cli::output::json::pool::PoolView;
 use crate::cli::output::json::region::RegionsView;
 use crate::cli::output::json::{Body, Document};
-use crate::cli::output::text::{dash, note, wrapped};
+use crate::cli::output::text::{dash, note, toy_notice, wrapped};
 use crate::cli::pool;
 use crate::cli::quorum::{Voters, to_wire, zone_warning};
 use crate::cli::region;
@@ -208,7 +208,7 @@ fn print(
     note(&arithmetic(view));
     details.for_each(|line| note(&line));
     if view.peers.iter().any(|peer| peer.member.model.as_deref() == Some(TOY)) {
-        note(&format!("{TOY} is the toy model, which generates only simple icons"));
+        note(&toy_notice());
     }
     for warning in &view.warnings {
         note(&format!("warning: {warning}"));

@@ -5,10 +5,9 @@ use std::path::PathBuf;
 use clap::value_parser;
 
 use crate::cli::output::metadata::Metadata;
-use crate::cli::parse::{prompt, whole};
+use crate::cli::parse::{Seed, prompt, seed, size, whole};
 
-/// The cluster's limits, checked here so that a typo does not cost a model load.
-const SIDES: std::ops::RangeInclusive<u32> = 64..=2048;
+/// The cluster's limit, checked here so that a typo does not cost a model load.
 const STEPS_MAX: u64 = 50;
 
 #[derive(Debug, clap::Args)]
@@ -52,9 +51,9 @@ pub(crate) struct DemoArgs {
     /// Text that describes the image
     #[arg(long, default_value = "a cat on a blue background", value_parser = prompt)]
     pub(crate) prompt: String,
-    /// Random seed; the same seed generates the same image
-    #[arg(long, default_value_t = 7)]
-    pub(crate) seed: u64,
+    /// Random seed; the same seed generates the same image, and -1 picks one
+    #[arg(long, default_value = "7", value_parser = seed, allow_negative_numbers = true)]
+    pub(crate) seed: Seed,
     /// Directory for images, configuration, logs and data; a second run reuses the data
     #[arg(long, default_value = "demo", value_name = "DIR")]
     pub(crate) directory: PathBuf,
@@ -70,27 +69,4 @@ pub(crate) struct DemoArgs {
     /// Path of atelierd [default: next to this program, or on PATH]
     #[arg(long, value_name = "PATH")]
     pub(crate) atelierd: Option<PathBuf>,
-}
-
-/// Reads `256` or `1024x768`.
-fn size(text: &str) -> Result<(u32, u32), String> {
-    let side = |text: &str| text.parse().ok().filter(|side: &u32| SIDES.contains(side));
-    let (width, height) = text.split_once(['x', 'X']).unwrap_or((text, text));
-    side(width).zip(side(height)).ok_or_else(|| {
-        let (least, most) = SIDES.into_inner();
-        format!("expected 256 or 1024x768, each side from {least} to {most}")
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_size_is_one_side_or_two() {
-        assert_eq!((size("256"), size("1024x768")), (Ok((256, 256)), Ok((1024, 768))));
-        for text in ["", "x", "256x", "48", "256x2064", "64x64x64", "-64"] {
-            assert!(size(text).is_err(), "{text}");
-        }
-    }
 }

@@ -198,7 +198,7 @@ async fn draw(
         }
         job.warnings().iter().for_each(|warning| progress.remark(&format!("warning: {warning}")));
         let images = args.metadata.apply(&job, images);
-        let files = files::write(&layout.picture(&args.prompt, args.seed), &images)?;
+        let files = files::write(&layout.picture(&args.prompt, request.get_seed()), &images)?;
         Ok(Report { files, job: job.summary().clone(), leader, start, timeline, flags })
     };
     let has_lease = async || {

@@ -89,8 +89,9 @@ impl Report {
         }
         if layout.is_toy {
             line(text, "\nThis model is a toy that knows a few icons on plain backgrounds.");
-            line(text, "For the real model, pass a Z-Image-Turbo directory (diffusers layout):");
-            line(text, &format!("  {atelier} demo --model DIR --prompt \"a red fox in the snow\""));
+            line(text, "For the real model, pass its Hugging Face id (33 GB) or a directory:");
+            let flags = "--model Tongyi-MAI/Z-Image-Turbo --prompt \"a red fox in the snow\"";
+            line(text, &format!("  {atelier} demo {flags}"));
         }
         line(text, &format!("\nConfiguration, logs and data are in {place}"));
         if stays {

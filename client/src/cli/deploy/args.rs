@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
+use crate::cli::address::{address, as_http};
+
 /// The longest name of a network interface on Linux.
 const INTERFACE_BYTES_MAX: usize = 15;
 
@@ -88,7 +90,7 @@ fn region(text: &str) -> Result<String, &'static str> {
 }
 
 fn member_url(text: &str) -> Result<String, String> {
-    crate::cli::address::address(&text.replacen("https://", "http://", 1))
+    address(&as_http(text))
 }
 
 #[derive(Debug, Subcommand)]
@@ -131,7 +133,7 @@ pub(crate) struct ProxyArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct EditorArgs {
     /// Also serve the editor of the ComfyUI at this http://host:port, and queue its prompts on the cluster
-    #[arg(long, value_name = "URL", value_parser = crate::cli::address::address)]
+    #[arg(long, value_name = "URL", value_parser = address)]
     pub(crate) comfy_editor: Option<String>,
     /// Address of the editor; API keys protect only the routes of its queue
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7801")]

@@ -84,7 +84,7 @@ impl Backend {
     fn of(member: &Member) -> Result<Self, Failure> {
         let label = member.labels.get(HTTP_LABEL);
         let url = label.map_or_else(|| member.address.clone(), |label| format!("http://{label}"));
-        let url = url.replacen("https://", "http://", 1);
+        let url = address::as_http(&url);
         let node = member.node;
         let Some((host, port)) = address::split(&url) else {
             let given = label.unwrap_or(&member.address);

@@ -41,8 +41,9 @@ fn section(command: &Command, parent: Option<&Command>) -> String {
     text += &format!("\n\n```text\n{}\n```\n", usage.trim_start_matches("Usage: "));
 
     let inherited = parent.iter().flat_map(|parent| parent.get_arguments());
-    let inherited: Vec<_> = inherited.filter(|arg| arg.is_global_set()).map(Arg::get_id).collect();
-    let is_own = |arg: &&Arg| arg.get_id() != "help" && !inherited.contains(&arg.get_id());
+    let inherited: Vec<_> = inherited.filter(|arg| arg.is_global_set()).map(row).collect();
+    // A command may redefine a global flag, so the whole row is compared.
+    let is_own = |arg: &&Arg| arg.get_id() != "help" && !inherited.contains(&row(arg));
     let rows: String = command.get_arguments().filter(is_own).map(row).collect();
     if !rows.is_empty() {
         text += &format!("\n| Argument | Description |\n|---|---|\n{rows}");

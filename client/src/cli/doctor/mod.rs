@@ -5,8 +5,10 @@
 pub(crate) mod args;
 mod bundle;
 mod gather;
+mod summary;
 
 use atelier_client::{Client, Denial, KeyRole};
+use atelier_prompt::label::TOY;
 use atelier_proto::client::v1::{Finding, FindingLevel};
 
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
@@ -15,7 +17,7 @@ use crate::cli::connection::reader::furthest;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::cluster::{CheckView, DoctorView};
 use crate::cli::output::json::{Body, Document};
-use crate::cli::output::text::dash;
+use crate::cli::output::text::{dash, note, toy_notice, wrapped};
 use args::DoctorArgs;
 use bundle::{Bundle, records};
 use gather::Source;
@@ -43,10 +45,15 @@ pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Fai
     let facts = gather::facts(context, &survey, &Source { client: &client, address, status }).await;
     let findings = atelier_health::judge(&facts);
     let (level, exit) = SEVERITIES[findings.iter().map(|(_, it)| severity(it)).max().unwrap_or(0)];
-    let view = DoctorView { level, checks: findings.into_iter().map(check_view).collect() };
+    let view = DoctorView { level, checks: findings.iter().cloned().map(check_view).collect() };
     // The findings first: a bundle that cannot be written costs none of them.
     if context.output.is_json() {
         context.output.document(&Document::from(Body::Doctor(view.clone())))?;
+    } else if let Some(columns) = context.output.columns() {
+        context.output.bytes(summary::render(&findings, args.all, columns).as_bytes())?;
+        if view.checks.iter().any(|check| check.found.contains(TOY)) {
+            note(&wrapped(&toy_notice(), columns));
+        }
     } else {
         print(context, &view)?;
     }
@@ -91,9 +98,18 @@ fn check_view((node, finding): (Option<u64>, Finding)) -> CheckView {
 fn print(context: &Context, view: &DoctorView) -> Result<(), Failure> {
     let row = |check: &CheckView| {
         let fix = dash(check.fix.as_ref());
-        let place = check.node.map_or_else(|| "cluster".to_owned(), |node| format!("node {node}"));
-        vec![check.level.to_owned(), place, check.check.clone(), check.found.clone(), fix]
+        vec![
+            check.level.to_owned(),
+            scope(check.node),
+            check.check.clone(),
+            check.found.clone(),
+            fix,
+        ]
     };
     let rows: Vec<_> = view.checks.iter().map(row).collect();
     context.output.table(&["level", "scope", "check", "finding", "remedy"], &rows)
+}
+
+fn scope(node: Option<u64>) -> String {
+    node.map_or_else(|| "cluster".to_owned(), |node| format!("node {node}"))
 }

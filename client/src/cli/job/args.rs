@@ -239,8 +239,8 @@ pub(crate) struct SubmitArgs {
     #[arg(required_unless_present = "file", conflicts_with = "file", value_parser = prompt)]
     pub(crate) prompt: Option<String>,
     /// Submit the jobs of a file: CSV with a header, JSON Lines, a JSON array, or one prompt per
-    /// line; - for standard input. Fields: prompt, width, height, steps, seed, images, image, mask,
-    /// strength, guidance, cfg_scale, negative_prompt, raw_prompt, loras, priority, tenant,
+    /// line; - for standard input. Fields: prompt, size, width, height, steps, seed, images, image,
+    /// mask, strength, guidance, cfg_scale, negative_prompt, raw_prompt, loras, priority, tenant,
     /// idempotency_key, job_id, deadline_s, max_runtime_s, keep, webhook, filename, and the sampling,
     /// ControlNet and upscaling flags with _ for -. Flags supply the fields that a row omits.
     /// In text, "# " starts a comment and --prompt a line of options

@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use atelier_client::{Accepted, Client, Event, Image, JobInfo, JobRequest, Preview, WaitingReason};
+use atelier_client::{
+    Accepted, Client, Error, Event, Image, JobInfo, JobRequest, Preview, WaitingReason,
+};
 use atelier_workflow::media;
 use tokio::time::Instant;
 
@@ -48,7 +50,7 @@ pub(crate) async fn run(context: &Context, mut args: GenerateArgs) -> Result<Exi
     let mut timeline = Timeline::new(Instant::now());
     let progress = Progress::new(&context.line);
     progress.say(&format!("submitting job {}", request.get_job_id()));
-    let accepted = client.submit_request(&request).await?;
+    let accepted = client.submit_request(&request).await.map_err(refused)?;
     let job = wait(context, &client, &progress, &accepted, |event| {
         timeline.observe(event, Instant::now());
         if let (Some(previews), Some(preview)) = (&mut previews, &event.preview) {
@@ -189,8 +191,17 @@ pub(crate) async fn submit(
     client: &Client,
     request: &JobRequest,
 ) -> Result<Exit, Failure> {
-    let accepted = client.submit_request(request).await?;
+    let accepted = client.submit_request(request).await.map_err(refused)?;
     report_accepted(context, client, accepted, Some(request.get_seed())).await
+}
+
+/// What a submission does not find is its model, never a job.
+fn refused(error: Error) -> Failure {
+    let hint = "`atelier model list` lists the models, and `atelier pool list` the pools";
+    match error {
+        Error::NotFound { .. } => Failure::from(error).hinted([hint.to_owned()]),
+        _ => error.into(),
+    }
 }
 
 /// Prints the id and the warnings of a job that is not waited for. A workflow has no `seed`.

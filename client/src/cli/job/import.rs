@@ -84,7 +84,7 @@ fn apply(found: ImportedParameters, options: &mut JobOptions) -> Result<(), Stri
     (options.width, options.height) =
         (or(options.width, found.width), or(options.height, found.height));
     options.steps = or(options.steps, found.steps);
-    options.seed = options.seed.or(found.seed);
+    options.seed = options.seed.or(Some(found.seed));
     options.guidance = options.guidance.or(found.guidance);
     options.strength = options.strength.or(found.strength.filter(|_| !is_given("denoise")));
     if options.negative_prompt.is_empty() && options.guidance != Some(0.0) {

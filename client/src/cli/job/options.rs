@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use atelier_client::{JobId, JobRequest, Lora};
-use atelier_prompt::options::{self, PRIORITY_MAX, STRENGTH_MIN};
+use atelier_prompt::options::{self, Group, PRIORITY_MAX, STRENGTH_MIN};
 use clap::builder::NonEmptyStringValueParser;
 
 use super::named_options::NamedOptions;
-use crate::cli::parse::{duration, whole};
+use crate::cli::parse::{Seed, duration, seed, size, whole};
 
 /// Images of one job; the cluster refuses more.
 pub(crate) const IMAGES_MAX: u64 = options::IMAGES_MAX as u64;
@@ -28,6 +28,9 @@ pub(crate) struct JobOptions {
     /// Pass the prompts to the model as they are, without interpreting LoRA tags and weights
     #[arg(long)]
     pub(crate) raw_prompt: bool,
+    /// Width and height in pixels, such as 1920x1080, or 512 for a square [default: the model's]
+    #[arg(long, value_name = "WxH", value_parser = size, conflicts_with_all = ["width", "height"])]
+    pub(crate) size: Option<(u32, u32)>,
     /// Width in pixels, 64 to 2048 [default: the model's]
     #[arg(
         long,
@@ -55,23 +58,21 @@ pub(crate) struct JobOptions {
         allow_negative_numbers = true
     )]
     pub(crate) steps: u32,
-    /// Random seed; image i uses seed + i [default: derived from the idempotency key or job id]
-    #[arg(
-        long,
-        value_parser = |text: &str| whole::<u64>(text, 0, u64::MAX),
-        allow_negative_numbers = true
-    )]
-    pub(crate) seed: Option<u64>,
+    /// Random seed; image i uses seed + i, and -1 picks one [default: derived from the idempotency
+    /// key or job id]
+    #[arg(long, value_parser = seed, allow_negative_numbers = true)]
+    pub(crate) seed: Option<Seed>,
     /// Input image for img2img (PNG, JPEG or WebP); its size is the default output size
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = Group::InputImage.title())]
     pub(crate) image: Option<PathBuf>,
     /// Inpainting mask: its light areas, or the paint on a transparent layer, are regenerated
-    #[arg(long, value_name = "FILE", requires = "image")]
+    #[arg(long, value_name = "FILE", requires = "image", help_heading = Group::InputImage.title())]
     pub(crate) mask: Option<PathBuf>,
     /// Denoising strength: how much the input image changes, 0.001 to 1 [default: 0.6]
     #[arg(
         long,
         requires = "image",
+        help_heading = Group::InputImage.title(),
         value_parser = |text: &str| strength(text.parse().unwrap_or(f64::NAN)),
         allow_negative_numbers = true
     )]
@@ -142,12 +143,13 @@ pub(crate) struct JobOptions {
 impl JobOptions {
     /// Returns the request, without the input image, which has to be uploaded first.
     pub(crate) fn request(&self, prompt: &str) -> JobRequest {
+        let (width, height) = self.sides();
         let mut request = JobRequest::new(prompt)
             .raw_prompt(self.raw_prompt)
-            .width(self.width)
-            .height(self.height)
+            .width(width)
+            .height(height)
             .steps(self.steps)
-            .seed(self.seed)
+            .seed(self.seed.flatten())
             .images(self.images)
             .tenant(&self.tenant)
             .idempotency_key(&self.idempotency_key)
@@ -169,6 +171,11 @@ impl JobOptions {
             request = request.option(name, text).expect("it was checked when it was read");
         }
         self.loras.iter().fold(request, |request, lora| request.lora(&lora.name, lora.weight))
+    }
+
+    /// Returns the width and the height, whichever flag gave them; 0 is the default.
+    pub(crate) fn sides(&self) -> (u32, u32) {
+        self.size.unwrap_or((self.width, self.height))
     }
 
     /// Lists the files that have to be uploaded.
@@ -238,6 +245,17 @@ mod tests {
         assert_ne!(seed(&["--idempotency-key", "k"]), seed(&["--idempotency-key", "l"]));
         assert_ne!(seed(&[]), seed(&[]));
         assert_eq!(seed(&["--seed", "7", "--job-id", id]), 7);
+    }
+
+    #[test]
+    fn size_sets_both_sides_and_seed_minus_one_is_no_seed() {
+        let id = ["--job-id", "01K9ZJ4Q4Y8V0N5T2M7R3X6B1C"];
+        let with = |flags: &[&str]| request(&[&id[..], flags].concat());
+        assert_eq!(with(&["--size", "1920x1080"]), with(&["--width", "1920", "--height", "1080"]));
+        assert!(Flags::try_parse_from(["job", "--size", "512", "--height", "64"]).is_err());
+
+        assert_eq!(with(&["--seed", "-1"]), with(&[]));
+        assert_ne!(request(&["--seed", "-1"]).get_seed(), request(&["--seed", "-1"]).get_seed());
     }
 
     #[test]

@@ -4,7 +4,7 @@ use atelier_client::{Member, MemberChange, MemberRemoval, NodeId};
 use clap::Subcommand;
 
 use super::lookup::find;
-use crate::cli::address::{Place, address};
+use crate::cli::address::{Place, node_url};
 use crate::cli::connection::args::StaleArgs;
 use crate::cli::failure::Failure;
 use crate::cli::output::format::OutputArgs;
@@ -27,8 +27,8 @@ pub(crate) enum MemberCommand {
     },
     /// Add a node as a learner and print the id to start it with; ids are not consecutive
     Add {
-        /// The node's gRPC address, http://host:port
-        #[arg(value_parser = address)]
+        /// The node's gRPC address, http://host:port; with TLS, https:// works too
+        #[arg(value_parser = node_url)]
         address: String,
         #[command(flatten)]
         consent: Consent,
@@ -206,7 +206,7 @@ pub(crate) fn newcomer(text: &str) -> Result<Newcomer, String> {
     match text.parse() {
         Ok(node) => Ok(Newcomer::Learner(node)),
         Err(_) => {
-            let address = address(text).map(Newcomer::Address);
+            let address = node_url(text).map(Newcomer::Address);
             address.map_err(|why| format!("{why}, or the id of a learner"))
         }
     }

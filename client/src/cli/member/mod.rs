@@ -9,7 +9,7 @@ mod wait;
 
 use atelier_client::{Client, Member, NodeId, Replacement, Role};
 
-use crate::cli::address::Place;
+use crate::cli::address::{Place, of_member};
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure};
@@ -29,7 +29,12 @@ const HEADER: [&str; 11] = [
     "labels",
 ];
 
-pub(crate) async fn run(context: &Context, command: MemberCommand) -> Result<Exit, Failure> {
+pub(crate) async fn run(context: &Context, mut command: MemberCommand) -> Result<Exit, Failure> {
+    if let MemberCommand::Add { address, .. }
+    | MemberCommand::Replace { by: Newcomer::Address(address), .. } = &mut command
+    {
+        *address = of_member(address, !context.connection.tls.are_none(), "--ca FILE")?;
+    }
     if let MemberCommand::List { stale } = command {
         return list(context, &Reader::new(context, stale).await?).await;
     }

@@ -10,6 +10,9 @@ use super::text::{ago, aligned, plain, plain_lines, rfc3339, with_toy_marked};
 use super::yaml;
 use crate::cli::failure::Failure;
 
+/// For a terminal that does not report its width.
+const COLUMNS_DEFAULT: usize = 80;
+
 /// Whoever read standard output has closed it.
 static UNREAD: AtomicBool = AtomicBool::new(false);
 
@@ -28,6 +31,12 @@ impl Output {
     /// Whether a person looks at it.
     pub(crate) fn is_terminal(self) -> bool {
         self.terminal
+    }
+
+    /// Returns the width of the terminal; `None` for a pipe.
+    pub(crate) fn columns(self) -> Option<usize> {
+        let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok()?;
+        Some(if size.ws_col == 0 { COLUMNS_DEFAULT } else { size.ws_col.into() })
     }
 
     /// Whether a program reads it: JSON, or what is made of it.

@@ -52,6 +52,11 @@ pub(crate) fn with_toy_marked(text: &str) -> String {
     text.replace(TOY, &format!("{TOY} [toy]"))
 }
 
+/// Says that a cluster serves the toy model.
+pub(crate) fn toy_notice() -> String {
+    format!("{TOY} is the toy model, which generates only simple icons")
+}
+
 /// A time that passed, in its largest unit.
 pub(crate) fn ago(time: Duration) -> String {
     match time.as_secs() {

@@ -1,6 +1,6 @@
 //! Gives each node of a new cluster its role and region: one vote for each site.
 
-use crate::cli::address::address;
+use crate::cli::address::{as_http, node_url, of_member};
 use crate::cli::cluster::args::InitArgs;
 use crate::cli::failure::{Exit, Failure};
 
@@ -48,7 +48,7 @@ pub(crate) fn site(text: &str) -> Result<Site, String> {
     if !is_name(name) {
         return Err("expected a name of 1 to 64 letters, digits, `-` or `_` before `=`".to_owned());
     }
-    let parse = |text| address(text).map_err(|error| format!("{text:?}: {error}"));
+    let parse = |text| node_url(text).map_err(|error| format!("{text:?}: {error}"));
     let addresses = addresses.split(',').map(parse).collect::<Result<_, _>>()?;
     Ok(Site { name: name.to_owned(), addresses })
 }
@@ -80,13 +80,16 @@ impl Layout {
             for (index, address) in site.addresses.iter().enumerate() {
                 let role = match index == 0 && address == voter {
                     true => Role::Voter,
-                    false => Role::Learner { through: voter.clone() },
+                    false => Role::Learner { through: as_http(voter) },
                 };
                 nodes.push(node(address, &site.name, role));
             }
         }
         let region = if args.sites.is_empty() { "" } else { WITNESS_REGION };
         nodes.extend(args.witness.iter().map(|address| node(address, region, Role::Witness)));
+        for node in &mut nodes {
+            node.address = of_member(&node.address, args.security.secure, "--secure")?;
+        }
         nodes.sort_by_key(|node| matches!(node.role, Role::Learner { .. }));
         let layout = Layout { nodes };
         layout.check(args)?;

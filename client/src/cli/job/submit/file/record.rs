@@ -10,10 +10,12 @@ use atelier_prompt::options;
 use serde_json::{Map, Value};
 
 use crate::cli::job::options::{JobOptions, NEEDS_GUIDANCE, strength};
+use crate::cli::parse::size;
 
 /// The fields of a row other than [`options::named`].
 const FIELDS: &[&str] = &[
     "prompt",
+    "size",
     "width",
     "height",
     "steps",
@@ -73,10 +75,12 @@ impl Record {
     /// Returns the prompt and the options. `flags` supply the fields that are unset.
     pub(super) fn job(&self, flags: &JobOptions) -> Result<(String, JobOptions), String> {
         let mut job = flags.clone();
-        job.width = self.whole("width", u32::MAX)?.unwrap_or(job.width);
-        job.height = self.whole("height", u32::MAX)?.unwrap_or(job.height);
+        let (width, height) = self.size()?.unwrap_or(flags.sides());
+        job.size = None;
+        job.width = self.whole("width", u32::MAX)?.unwrap_or(width);
+        job.height = self.whole("height", u32::MAX)?.unwrap_or(height);
         job.steps = self.whole("steps", u32::MAX)?.unwrap_or(job.steps);
-        job.seed = self.seed(job.seed)?;
+        job.seed = Some(self.seed(job.seed.flatten())?);
         job.images = self.whole("images", u32::MAX)?.unwrap_or(job.images);
         job.image = self.text("image")?.map(PathBuf::from).or(job.image);
         job.mask = self.text("mask")?.map(PathBuf::from).or(job.mask);
@@ -102,7 +106,9 @@ impl Record {
             job.named.set(name, &if self.is_table { with_decimal_points(&text) } else { text })?;
         }
         if job.image.is_none() && (job.mask.is_some() || job.strength.is_some()) {
-            return Err("mask and strength: expected an image as well".to_owned());
+            return Err(
+                "mask and strength: need an input image; add image, or remove them".to_owned()
+            );
         }
         // The webui takes a negative prompt without guidance, so there it is only a warning.
         job.is_negative_optional = self.is_webui;
@@ -118,6 +124,14 @@ impl Record {
             Some(Value::Number(number)) => Ok(Some(number.to_string())),
             _ => Ok(self.text("filename")?.filter(|name| !name.trim().is_empty())),
         }
+    }
+
+    fn size(&self) -> Result<Option<(u32, u32)>, String> {
+        let Some(value) = self.filled("size") else { return Ok(None) };
+        if self.filled("width").or(self.filled("height")).is_some() {
+            return Err("size: cannot be combined with width or height; remove one".to_owned());
+        }
+        size(&options::text_of(value)).map(Some).map_err(|why| format!("size: {why}, got {value}"))
     }
 
     /// The webui's CFG scale is the guidance scale plus 1; 1 and less mean no guidance.

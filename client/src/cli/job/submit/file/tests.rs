@@ -54,7 +54,8 @@ async fn every_format_and_encoding_gives_the_same_jobs() {
     ] {
         for bytes in saved_forms(text) {
             let rows = rows("jobs", &bytes, &[]).await.unwrap();
-            let jobs = rows.iter().map(|it| (&*it.prompt, it.options.seed, it.options.guidance));
+            let jobs =
+                rows.iter().map(|it| (&*it.prompt, it.options.seed.flatten(), it.options.guidance));
             let expected = [("café, 猫", Some(1001), Some(4.5)), ("dog", None, None)];
             assert_eq!(jobs.collect::<Vec<_>>(), expected, "{text:?} as {bytes:?}");
         }
@@ -82,8 +83,22 @@ async fn cells_override_flags_and_empty_cells_do_not() {
     let rows = rows("jobs.csv", table, &["--seed", "7", "--lora", "pen"]).await.unwrap();
     let loras = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<_>>();
     let [a, b] = [0, 1].map(|at| rows[at].options.clone());
-    assert_eq!((a.seed, a.loras, a.max_runtime), (Some(7), loras(&["ink:0.8", "oil"]), Some(60)));
-    assert_eq!((b.seed, b.loras), (None, loras(&["pen"])));
+    assert_eq!(
+        (a.seed.flatten(), a.loras, a.max_runtime),
+        (Some(7), loras(&["ink:0.8", "oil"]), Some(60))
+    );
+    assert_eq!((b.seed.flatten(), b.loras), (None, loras(&["pen"])));
+}
+
+#[tokio::test]
+async fn a_size_comes_from_the_row_or_else_from_the_flag() {
+    let table = b"prompt,size,width\na,,\nb,640x480,\nc,512,\nd,,100\n";
+    let read = rows("jobs.csv", table, &["--size", "1920x1080"]).await.unwrap();
+    let sides = Vec::from_iter(read.iter().map(|row| row.options.sides()));
+    assert_eq!(sides, [(1920, 1080), (640, 480), (512, 512), (100, 1080)]);
+
+    let both = rows("jobs.csv", b"prompt,size,width\na,512,512\n", &[]).await;
+    assert!(both.is_err_and(|why| why.contains("size: cannot be combined")));
 }
 
 #[tokio::test]
