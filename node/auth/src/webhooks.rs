@@ -73,6 +73,16 @@ mod tests {
     }
 
     #[test]
+    fn each_version_signs_and_the_first_is_the_released_secret() {
+        let of = |versions: &[u16]| signer(&["one"]).with_versions(versions);
+        let sign = |versions: &[u16]| of(versions).sign("acme", "evt_1", 7, b"{}");
+        assert_eq!(of(&[1]).secret("acme"), signer(&["one"]).secret("acme"));
+        assert_ne!(of(&[2]).secret("acme"), of(&[1]).secret("acme"));
+        assert_eq!(of(&[2, 1]).secret("acme"), of(&[2]).secret("acme"));
+        assert_eq!(sign(&[2, 1]), format!("{} {}", sign(&[2]), sign(&[1])));
+    }
+
+    #[test]
     fn both_tokens_sign_during_a_rotation() {
         let sign = |tokens: &[&str]| signer(tokens).sign("acme", "evt_1", 7, b"{}");
         assert_eq!(sign(&["new", "old"]), format!("{} {}", sign(&["new"]), sign(&["old"])));

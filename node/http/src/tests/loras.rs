@@ -7,7 +7,7 @@ use atelier_state::registry::{Blob, LoraFiles};
 const JOBS: &str = "/api/v1/jobs";
 const DRAW: &str = "/sdapi/v1/txt2img";
 
-fn files(name: &str) -> LoraFiles {
+pub(super) fn files(name: &str) -> LoraFiles {
     let weights = Blob { digest: Digest(blake3::hash(name.as_bytes()).into()), bytes: 100 };
     LoraFiles { weights, config: None }
 }

@@ -1,6 +1,7 @@
 //! Two tenants with `generate` keys on a closed cluster, in every API.
 
 mod limits;
+mod privacy;
 mod workflows;
 
 use super::*;

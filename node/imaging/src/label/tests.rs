@@ -111,3 +111,28 @@ proptest! {
         prop_assert!(without_property(&text, ":AIGC").is_none_or(|it| it.len() <= text.len()));
     }
 }
+
+#[test]
+fn stripping_removes_texts_and_keeps_the_pixels_and_a_label() {
+    let image = RgbImage::from_fn(33, 17, |x, y| Rgb([x as u8, y as u8, 9]));
+    let exif = || Some(b"MM\0\x2a\0\0\0\x08\0\0\0\0\0\0a secret".to_vec());
+    let insert = |file: Bytes, at: usize, part: &[u8]| [&file[..at], part, &file[at..]].concat();
+    let with_chunk = |kind: &&[u8; 4]| {
+        let body = [&kind[..], b"prompt\0a secret"].concat();
+        let checksum = crc32fast::hash(&body).to_be_bytes();
+        Bytes::from(insert(to_png(&image), 33, &[&[0, 0, 0, 15], &body[..], &checksum].concat()))
+    };
+    let pngs = Vec::from_iter([b"tEXt", b"zTXt", b"iTXt", b"eXIf", b"comf"].iter().map(with_chunk));
+    assert!(pngs.iter().all(|png| strip(png) == Some(to_png(&image))));
+
+    let commented = insert(to_jpeg(&image, 90, None), 2, b"\xff\xfe\0\x0aa secret");
+    let with_exif = [to_jpeg(&image, 90, exif()), to_webp(&image, exif()), commented.into()];
+    let with_xmp = files().map(|file| xmp::write(&file, "a secret").expect("written"));
+    for file in with_exif.into_iter().chain(with_xmp) {
+        let stripped = strip(&file).expect("it can be stripped");
+        assert_eq!([&file, &stripped].map(|it| count(it, "a secret")), [1, 0]);
+        assert_eq!(decode(&stripped).expect("an image"), decode(&file).expect("an image"));
+        assert!(is_present(&strip(&labelled(&file, None)).expect("it can be stripped")));
+    }
+    assert_eq!(strip(&Bytes::from_static(b"a video")), None);
+}

@@ -1,6 +1,7 @@
 //! Webhooks and the settings of labels, from feature level 25 on.
 
 use crate::story::{apply_audited, check, command};
+use atelier_state::cluster::ClusterChange;
 use atelier_state::purge::{self, Excess};
 use atelier_state::webhooks::{Delivery, Failure, SetDelivery, Target, WebhookRefusal};
 use atelier_state::{Command, JobId, LogIndex, Refusal, Reply, State, Submit};
@@ -114,4 +115,102 @@ fn pending_webhooks_take_at_most_half_of_the_bytes_for_finished_jobs() {
     });
     assert_eq!(refusal, Some(Reply::Refused(WebhookRefusal::ClusterFull.into())));
     assert_eq!(state.jobs_count() / 1_000, 33);
+}
+
+fn resilient() -> State {
+    check("raise 26 -> done\nlist v0 webhooks.allow +https://app/hooks -> done")
+}
+
+/// Returns the id of a job's event, which a snapshot must preserve.
+fn event_id(state: &State, job: u128) -> String {
+    let copy = State::from_snapshot(state.to_snapshot()).expect("it was made here");
+    assert_eq!(copy.digest(), state.digest());
+    let found = copy.job(JobId(job)).expect("the job exists");
+    copy.webhook(JobId(job)).expect("it has a webhook").event_id(found)
+}
+
+fn first_id(job: u128) -> String {
+    format!("evt_{}", JobId(job))
+}
+
+#[test]
+fn a_reused_job_id_gets_another_event_id_and_a_redelivery_keeps_it() {
+    let (mut state, mut ids) = (resilient(), Vec::new());
+    for is_deleted in [true, false, true] {
+        submit(&mut state, "submit j1", URL).expect("accepted");
+        let accepted = state.applied().0;
+        run(&mut state, &["cancel j1"]);
+        let id = event_id(&state, 1);
+        assert!(!ids.contains(&id) && !id.contains('.'), "{id} after {ids:?}");
+
+        set(&mut state, accepted, Delivery::Requested).expect("a new round");
+        assert_eq!(event_id(&state, 1), id);
+        ids.push(id);
+
+        if is_deleted {
+            run(&mut state, &[&format!("delete j1@{accepted}")]);
+        } else {
+            let round = state.applied().0;
+            set(&mut state, round, Delivery::Delivered).expect("recorded");
+            run(&mut state, &["forget j1"]);
+        }
+    }
+    assert_eq!(ids[0], first_id(1));
+}
+
+#[test]
+fn a_restore_changes_the_ids_of_the_events_that_it_may_have_lost() {
+    let mut state = resilient();
+    for line in ["submit j1", "submit j2"] {
+        submit(&mut state, line, URL).expect("accepted");
+    }
+    run(&mut state, &["cancel j1"]);
+    apply(&mut state, &Command::ChangeCluster(ClusterChange::Restore(1_000))).expect("recorded");
+
+    // An id begins with its time, so the first was made before the restore.
+    let [lost, new] = [999 << 80, 1_001 << 80];
+    for job in [lost, new] {
+        let job =
+            Submit { tenant: "a".into(), ..Submit::new(JobId(job), "k", bytes::Bytes::new()) };
+        let command = Command::WithWebhook(Target::new(URL, None), Command::Submit(job).into());
+        apply(&mut state, &command).expect("accepted");
+    }
+    let is_first = [1, 2, lost, new].map(|job| event_id(&state, job) == first_id(job));
+    assert_eq!(is_first, [true, false, false, true]);
+}
+
+#[test]
+fn an_id_that_is_no_longer_remembered_still_counts_as_reused() {
+    let mut snapshot = resilient().to_snapshot();
+    snapshot.webhook_ids = (1..=100_000).map(|id| JobId(2 * id)).collect();
+    let mut state = State::from_snapshot(snapshot).expect("valid");
+    submit(&mut state, "submit j5", URL).expect("accepted");
+    assert_eq!(event_id(&state, 5), first_id(5));
+
+    run(&mut state, &["cancel j5", "delete j5@3"]);
+    assert_eq!(state.to_snapshot().webhook_ids[..2], [JobId(4), JobId(5)]);
+    submit(&mut state, "submit j2", URL).expect("accepted");
+    assert_ne!(event_id(&state, 2), first_id(2));
+}
+
+#[test]
+fn the_settings_of_privacy_need_level_26() {
+    check(
+        "raise 25 -> done
+         set v0 images.hide_prompts=true -> refused: Unsupported(25)
+         list v0 loras.tenants.ink +acme -> refused: Unsupported(25)
+         list v0 webhooks.secret_versions.acme +2 -> refused: Unsupported(25)",
+    );
+}
+
+#[test]
+fn a_tenant_has_its_own_versions_of_its_secret() {
+    let state = check("raise 26 -> done\nlist v0 webhooks.secret_versions.acme +9 +10 -> done");
+    let settings = state.settings();
+    assert_eq!(settings.webhook_secret_versions("acme"), [10, 9]);
+    assert_eq!(settings.webhook_secret_versions("acm"), [1]);
+    for item in ["0", "new", "65536", "-1"] {
+        let refusal = settings.list_changes("webhooks.secret_versions.acme", &[item]);
+        assert!(refusal.expect_err(item).contains("a version from 1 to 65535"));
+    }
 }

@@ -108,6 +108,21 @@ fn an_ephemeral_worker_labels_images_and_warns_of_a_video() {
 }
 
 #[test]
+fn hidden_prompts_leave_no_graph_in_an_image_and_a_video_warns() {
+    let Some((cluster, [server])) = start([Options::default()]) else { return };
+    let _worker = cluster.start_pool_worker("worker", &cluster.add_pool(), &server, &[]);
+    cluster.until_pool_slots(PRIMARY, 1);
+    cluster.cli(&["config", "set", "images.hide_prompts=true"]).ok();
+
+    let job = run(&cluster, &graphs::plain(1));
+    let saved = files(&cluster, PRIMARY, &job);
+    assert!(pixels(&saved) == plain(1) && job["warnings"][0].is_null(), "{job}");
+    assert_eq!(atelier_imaging::metadata::png_text(&saved[0], "prompt"), Ok(None));
+    let video = run(&cluster, &graphs::video(1_000));
+    assert_eq!(video["warnings"][0]["code"], "output_not_stripped", "{video}");
+}
+
+#[test]
 fn a_workflow_runs_on_the_server_that_has_its_model_and_nodes() {
     let first = Options { models: &["a.safetensors"], ..Options::default() };
     let second = Options { models: &["b.safetensors"], without: &["TestSleep"], version: None };

@@ -118,6 +118,41 @@ fn a_pending_webhook_survives_a_purge_and_a_restore_and_a_rehearsal_sends_none()
 }
 
 #[test]
+fn one_tenants_secret_is_rotated_and_a_reused_job_id_is_another_event() {
+    let Some(cluster) = toy() else { return };
+    let Some(receiver) = Receiver::start(&cluster) else { return };
+    let secret = |tenant| cluster.cli(&["webhook", "secret", "--tenant", tenant]).ok();
+    let rotate = |versions: &str| {
+        cluster.cli(&["config", "set", &format!("webhooks.secret_versions.app={versions}")]).ok();
+    };
+    let (id, mut request) = ("01JGZ0000000000000000000AB", receiver.request("204"));
+    request["id"] = json!(id);
+    let deliver = || {
+        cluster.submit(PRIMARY, &request);
+        cluster.until_job(PRIMARY, id, |job| job["webhook_state"] == "delivered");
+        cluster.cli(&["job", "purge", id, "--yes"]).ok();
+        lines(&cluster).pop().unwrap()
+    };
+    let [own, other] = ["app", "other"].map(secret);
+
+    // The receiver still has the first secret.
+    rotate("1,2");
+    let (first, new) = (deliver(), secret("app"));
+    assert!(new != own && secret("other") == other);
+    assert!(first["event"].is_object() && first["id"] == format!("evt_{id}"), "{first}");
+
+    rotate("2");
+    let second = deliver();
+    assert!(second["event"].is_null() && second["id"] != first["id"], "{second}");
+    assert_eq!(secret("app"), new);
+
+    drop(receiver);
+    let receiver = Receiver::start(&cluster).unwrap();
+    let job = cluster.submit(PRIMARY, &receiver.request("204"));
+    eventually("it verifies with the new secret", || delivered(&cluster).remove(&job));
+}
+
+#[test]
 fn five_hundred_webhooks_arrive_despite_ten_killed_leaders_and_a_failing_receiver() {
     let Some(mut cluster) = toy() else { return };
     let Some(receiver) = Receiver::start(&cluster) else { return };

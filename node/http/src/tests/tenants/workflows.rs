@@ -15,7 +15,7 @@ fn with_method(method: Method, path: &str, body: &Value) -> HttpRequest<Body> {
     request
 }
 
-fn workflow(prompt: &str) -> Value {
+pub(super) fn workflow(prompt: &str) -> Value {
     json!({ "workflow": { "6": { "class_type": "CLIPTextEncode", "inputs": { "text": prompt } } } })
 }
 
@@ -34,7 +34,7 @@ fn jpeg() -> Bytes {
 }
 
 /// A closed cluster whose pool `studio` admits Ada and Bob, and has no worker.
-async fn with_pool() -> Door {
+pub(super) async fn with_pool() -> Door {
     let door = closed();
     let add = with_method(Method::PUT, STUDIO, &json!({ "protocol": "comfyui" }));
     assert_eq!(door.send(by(ROOT, add)).await.json()["tenants"], json!(["default"]));
@@ -43,7 +43,7 @@ async fn with_pool() -> Door {
 }
 
 impl Door {
-    async fn configure(&self, set: Value) -> Told {
+    pub(super) async fn configure(&self, set: Value) -> Told {
         let request = with_method(Method::PATCH, "/api/v1/config", &json!({ "set": set }));
         self.send(by(ROOT, request)).await
     }

@@ -49,3 +49,19 @@ fn refusals_reach_other_nodes() {
         assert_eq!(reply_from_proto(reply_to_proto(&reply)), Ok(reply));
     }
 }
+
+#[test]
+fn a_snapshot_keeps_the_reuse_of_a_job_id() {
+    let mut commands = commands()[..4].to_vec();
+    let again = commands[2].clone();
+    commands.push(("raise", Command::RaiseFeatures(RaiseFeatures { level: 26 })));
+    commands.extend([("delete", Command::Delete(vec![(JOB, LogIndex(3))])), again]);
+    let state = state_after(&commands).1;
+
+    let mut bytes = Vec::new();
+    let put = |part: &[u8]| std::io::Write::write_all(&mut bytes, part);
+    crate::restore::encode_state(&state, put).expect("in memory");
+    let decoded = crate::restore::decode_state(&bytes.into()).expect("valid");
+    assert!(decoded.webhook(JOB).is_some_and(|webhook| webhook.is_repeat));
+    assert_eq!(decoded.to_snapshot().webhook_ids, [JOB]);
+}
