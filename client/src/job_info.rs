@@ -87,6 +87,11 @@ impl JobInfo {
         WaitingReason::of(&self.wire.waiting_reason)
     }
 
+    /// Returns the code of its failure, if that has one: `deadline_missed`.
+    pub fn error_code(&self) -> Option<&str> {
+        Some(self.wire.error_code.as_str()).filter(|code| !code.is_empty())
+    }
+
     /// Returns whether its results are kept.
     pub fn archive(&self) -> ArchiveState {
         match self.wire.archive() {

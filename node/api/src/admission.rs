@@ -13,6 +13,8 @@ mod capacity;
 mod key_limits;
 mod proposal;
 
+pub(crate) use proposal::deleted_job;
+
 use crate::RequestContext;
 use crate::archive::Archive;
 use crate::convert::Stamp;

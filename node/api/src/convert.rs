@@ -298,6 +298,8 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
         Phase::Cancelled => CancelCause::describe(&job.cancel_reason),
         _ => job.last_error().unwrap_or_default().to_owned(),
     };
+    let is_late =
+        job.phase == Phase::Failed && (1..=job.finished_ms).contains(&job.submit.deadline_ms);
     let made = || job.attempts.iter().filter(|attempt| attempt.was_made());
     let served_model = job.submit.queue.as_deref().filter(|_| job.submit.is_transient());
     wire::Job {
@@ -315,6 +317,7 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
         token: job.last_token.map_or(0, |token| token.0),
         position,
         error,
+        error_code: if is_late { "deadline_missed".to_owned() } else { String::new() },
         artifacts: job.files().iter().map(artifact).collect(),
         failed_attempts: made().map(failed_attempt).collect(),
         retry_at_ms: job.retry_at_ms,

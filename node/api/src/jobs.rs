@@ -1,6 +1,7 @@
 //! Reads and watches single jobs.
 
 mod cancel;
+mod claim;
 mod delete;
 mod filter;
 mod hold;
@@ -11,6 +12,7 @@ pub(crate) mod remote_waiters;
 pub(crate) mod wait;
 pub(crate) mod watch;
 
+pub use claim::{Claim, KeyOrigin};
 pub(crate) use delete::DELETE_JOBS_MAX;
 pub use delete::DeletedJobs;
 pub use filter::JobFilter;
@@ -28,7 +30,7 @@ use crate::{JobEvents, JobNotifier, RequestContext, WatchUntil, convert};
 use atelier_artifacts::checkpoints::Checkpoints;
 use atelier_cluster::progress::ProgressFollower;
 use atelier_cluster::waiters::AwaitedJobs;
-use atelier_ports::Clock;
+use atelier_ports::{Clock, Entropy};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
 use atelier_state::lists::PhaseKind;
@@ -52,10 +54,11 @@ pub struct Jobs {
     notifier: Arc<JobNotifier>,
     progress: ProgressFollower,
     checkpoints: Arc<Checkpoints>,
-    awaited: Arc<AwaitedJobs>,
+    pub(crate) awaited: Arc<AwaitedJobs>,
     /// The waiters of [`Jobs::prompt_waiter`].
     followed_prompts: AtomicUsize,
     clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
     leaving: channel::Receiver<bool>,
     closing: channel::Receiver<bool>,
 }
@@ -73,6 +76,7 @@ impl Jobs {
             awaited: common.parts.awaited.clone(),
             followed_prompts: AtomicUsize::new(0),
             clock: common.parts.clock.clone(),
+            entropy: common.parts.entropy.clone(),
             leaving: common.parts.leaving.clone(),
             closing: common.parts.closing.clone(),
         })

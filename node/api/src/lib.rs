@@ -69,7 +69,9 @@ pub use diagnostics::{Examined, SharedConfig};
 pub use gateway::{Gateway, GatewayParts};
 pub use input_images::edges::EdgesRequest;
 pub use jobs::notifier::JobNotifier;
-pub use jobs::{BETWEEN_JOBS_MS, DeletedJobs, JobFilter, JobWaiter, KeyedJob, Keys, Part};
+pub use jobs::{
+    BETWEEN_JOBS_MS, Claim, DeletedJobs, JobFilter, JobWaiter, KeyOrigin, KeyedJob, Keys, Part,
+};
 #[doc(hidden)]
 pub use legacy::{Lookout, TokenDoor, exposition, health, metered, metrics, png_header};
 pub use messages::warning;

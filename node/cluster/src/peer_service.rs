@@ -384,9 +384,12 @@ impl Peer for PeerService {
         &self,
         request: Request<InheritRequest>,
     ) -> Result<Response<InheritReply>, Status> {
-        let InheritRequest { cluster, job } = request.into_inner();
+        let InheritRequest { cluster, job, claimed_key } = request.into_inner();
         self.check_cluster(&cluster)?;
-        let inherited = self.parts.awaited.inherit(&read_job(&job)?.to_string());
+        let inherited = match claimed_key.is_empty() {
+            true => self.parts.awaited.inherit(&read_job(&job)?.to_string()),
+            false => self.parts.awaited.lock().claims(&claimed_key) > 0,
+        };
         Ok(Response::new(InheritReply { inherited }))
     }
 

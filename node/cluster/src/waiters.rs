@@ -7,10 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Jobs that repeated calls were given, and which are remembered as theirs. At the brim the oldest is forgotten; an equal
-/// call that is repeated later may then share its picture.
-const GIVEN_MAX: usize = 16_384;
-
 /// Jobs that somebody asked for alone after others, and which end with nobody. At the brim the oldest is forgotten; it may
 /// then end with a client that leaves.
 const KEPT_MAX: usize = 16_384;
@@ -23,19 +19,21 @@ pub struct AwaitedJobs(Mutex<Calls>);
 /// The waiting requests of each job.
 pub struct Calls {
     /// As many as there are open calls, which are bounded.
-    waiting: BTreeMap<String, Waiting>,
+    pub(crate) waiting: BTreeMap<String, Waiting>,
     /// Jobs whose last call has left, by the number of its leaving: they end soon, unless another call comes.
     left: BTreeMap<String, u64>,
     leavings: u64,
-    /// At which try a repeated call was given a job; ids sort by age.
-    given: BTreeMap<String, u32>,
+    /// The keys of open requests, and of those that were answered in the last minute.
+    claims: BTreeMap<String, usize>,
+    /// Only for the `legacy` module.
+    pub(crate) given: BTreeMap<String, u32>,
     /// Jobs that somebody asked for alone.
     kept: BTreeSet<String>,
 }
 
 /// The calls that wait for a job.
 #[derive(Debug, Default)]
-struct Waiting {
+pub(crate) struct Waiting {
     calls: usize,
     /// The job ends with the last of them.
     cancels: bool,
@@ -110,17 +108,26 @@ impl Calls {
         is_over
     }
 
-    /// Whether a repeated call may take a job over at its try.
-    pub fn is_free(&self, job_id: &str, tries: u32) -> bool {
-        let is_given = self.given.get(job_id).is_some_and(|given| *given >= tries);
-        !is_given && !self.waiting.contains_key(job_id)
+    /// Returns how many requests claim an idempotency key.
+    pub fn claims(&self, key: &str) -> usize {
+        self.claims.get(key).copied().unwrap_or(0)
     }
 
-    /// Has a job be a repeated call's.
-    pub fn give(&mut self, job_id: &str, tries: u32) {
-        self.given.insert(job_id.to_owned(), tries);
-        if self.given.len() > GIVEN_MAX {
-            self.given.pop_first();
-        }
+    /// Adds a claim on a key.
+    pub fn claim(&mut self, key: &str) {
+        *self.claims.entry(key.to_owned()).or_default() += 1;
+    }
+
+    /// Removes a claim on a key.
+    pub fn release(&mut self, key: &str) {
+        match self.claims(key) {
+            0 | 1 => self.claims.remove(key),
+            claims => self.claims.insert(key.to_owned(), claims - 1),
+        };
+    }
+
+    /// Removes every claim on the selected keys.
+    pub fn release_all(&mut self, selects: impl Fn(&str) -> bool) {
+        self.claims.retain(|key, _| !selects(key));
     }
 }

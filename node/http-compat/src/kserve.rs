@@ -236,7 +236,8 @@ async fn draw(
     let id = fields.text("id").unwrap_or_default();
     let wanted = wanted(&fields)?;
     let tensors = Tensors::read(fields.value("inputs"), binary)?;
-    let mut order = order(http, tensors, selected, call.key(&body)?)?;
+    let key = http.stored_key(&call, "", call.key(&body)?);
+    let mut order = order(http, tensors, selected, key)?;
     let parameters = fields.value("parameters").and_then(Value::as_object).cloned();
     apply_parameters(http, &call, parameters.unwrap_or_default(), &mut order).await?;
     order.report_unknown(&fields.unread(|_, _| false));
@@ -266,7 +267,7 @@ fn order(
     http: &HttpState,
     mut tensors: Tensors<'_>,
     (model_version, warning): (String, Option<wire::Warning>),
-    key: Option<String>,
+    key: String,
 ) -> Result<GenerateRequest, Problem> {
     let prompt = tensors.text("prompt")?.unwrap_or_default();
     let mut order = GenerateRequest::new(Interface::Native, prompt);
@@ -275,7 +276,7 @@ fn order(
     order.image.width = tensors.small("width")?.unwrap_or(0);
     order.image.height = tensors.small("height")?.unwrap_or(0);
     order.image.images = tensors.small("images")?.unwrap_or(1);
-    (order.job.model_version, order.job.idempotency_key) = (model_version, key.unwrap_or_default());
+    (order.job.model_version, order.job.idempotency_key) = (model_version, key);
     order.job.warnings.extend(warning);
     tensors.end()?;
     let mut faults = Fields::of(Default::default());

@@ -2,8 +2,7 @@
 //!
 //! The libraries repeat a call that failed, with `x-stainless-retry-count` and no idempotency key.
 //! So the key of each job begins with its caller and its body, and a repeat looks, at any peer, for a job with such a key
-//! that is no other call's, and waits for that one instead of drawing twice. Equal calls that are repeated together have
-//! a job each, as long as they come to one peer: see `Jobs::take_over`.
+//! whose call was cut off, and waits for that one instead of drawing twice: see `Jobs::adopt`.
 
 mod edit;
 mod ignored;
@@ -264,9 +263,7 @@ impl Submitting {
             order.job.idempotency_key = new_key();
         }
         let (accepted, mut holder) = http.submit_held(call, order, self.cancels).await?;
-        if self.tries > 0 {
-            holder.give(self.tries);
-        }
+        holder.set_tries(self.tries);
         Ok((accepted, holder))
     }
 
@@ -310,18 +307,16 @@ async fn run(
     // Others may have its room while the pictures are drawn.
     drop(body);
     call.taken = None;
-    let Submitting { tries, cancels, .. } = submitting;
-    let known = match tries {
-        0 => None,
-        _ => {
-            let keys = Keys::new(&call.identity, submitting.keys.clone());
-            http.gateway.jobs.take_over(http.gateway.jobs.equal_jobs(keys).await?, tries, cancels)
-        }
+    // The job of an asynchronous request may have been answered already.
+    let adopted = match submitting.tries > 0 && !is_async {
+        true => http.gateway.jobs.adopt(Keys::new(&call.identity, submitting.keys.clone())).await?,
+        false => None,
     };
-    let mut held = match known {
-        Some(known) => known,
+    let mut held = match adopted {
+        Some(adopted) => adopted,
         None => submitting.submit(http, &call).await?,
     };
+    held.1.set_tries(submitting.tries);
     if is_async {
         held.1.told();
         http.gateway.jobs.asked_alone(&held.0);
@@ -368,7 +363,7 @@ async fn asked(
     (image.width, image.height, image.images) = (width, height, images);
     image.steps = sent.num_inference_steps.unwrap_or(0);
     image.loras.extend(loras(fields, "lora"));
-    job.idempotency_key = call.idempotency_key()?.unwrap_or_default();
+    job.idempotency_key = http.stored_key(call, "", call.idempotency_key()?);
     job.warnings = warnings;
     let mut scale = sent.guidance_scale;
     if is_pool {

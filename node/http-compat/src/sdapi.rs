@@ -105,14 +105,13 @@ impl Name {
     /// By the task that the client named, and by its own key or the id that its proxy gave, else a new one.
     fn read(
         http: &HttpState,
-        call: &HttpRequest,
+        call: &mut HttpRequest,
         fields: &mut Fields,
         body: &[u8],
     ) -> Result<Name, Problem> {
         let task = fields.text("force_task_id").filter(|task| !task.is_empty());
         let new = || http.gateway.admission.new_job_id().to_string();
-        // A digest, so that it fits behind the caller's.
-        let own = call.idempotency_key()?.map(|key| format!("key-{}", digits(key.as_bytes())));
+        let own = call.idempotency_key()?;
         let of_task = |task: &String| match own {
             Some(_) => keys_of_task(call, task),
             None => Keys::new(
@@ -120,18 +119,27 @@ impl Name {
                 format!("{}{}:", keys_of_task(call, task).prefix(), digits(body)),
             ),
         };
-        // A client that does not show who it is may have another address at another peer, of which the keys are made; and any
-        // may name another task when it tries again. Else the key is known, and the queue need not be searched.
-        let among = match call.header("authorization").is_some_and(|shown| !shown.is_empty()) {
-            false => Some(Keys::new(&call.identity, KEY.to_owned())),
-            true => task.is_some().then(|| keys_of(call)),
-        };
-        Ok(Name {
-            keys: task.as_ref().map_or_else(|| keys_of(call), of_task),
+        let keys = task.as_ref().map_or_else(|| keys_of(call), of_task);
+
+        // A digest, so that it fits behind the caller's.
+        let shortened = |key: &str| format!("key-{}", digits(key.as_bytes()));
+        let own = own.map(|key| {
+            let earlier = format!("{}{}", keys.prefix(), shortened(&key));
+            let is_earlier = http.gateway.jobs.needs_earlier_key(call.tenant(), &earlier);
+            shortened(&call.shared_key(&key).filter(|_| !is_earlier).unwrap_or(key))
+        });
+        let name = Name {
+            keys,
             is_task: task.is_some() && own.is_none(),
-            among: among.filter(|_| own.is_some()),
+            // A retry may have another address, API key or task, of which the keys are made.
+            among: own.is_some().then(|| Keys::new(&call.identity, KEY.to_owned())),
             unique: own.or_else(|| call.request_name(body)).unwrap_or_else(new),
-        })
+        };
+        if name.is_task {
+            // The key may be that of another request of the task.
+            call.headers.remove(crate::request::UNIQUE_ID);
+        }
+        Ok(name)
     }
 
     /// The key; that of an equal call, where one of the same task goes on: its client has lost the line and calls again.

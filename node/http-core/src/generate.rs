@@ -6,7 +6,7 @@ use super::fields::Fields;
 use super::request::HttpRequest;
 use crate::messages;
 use atelier_api::messages::describe_option;
-use atelier_api::{GenerateRequest, JobWaiter, loras_from_json};
+use atelier_api::{GenerateRequest, JobWaiter, loras_from_json, or_default, tenant_for};
 use atelier_prompt::options;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::metadata::STORAGE;
@@ -40,6 +40,14 @@ impl HttpState {
         }
     }
 
+    /// Returns the key to store for a request's `key`. `tenant` is that of its body, or empty.
+    pub fn stored_key(&self, call: &HttpRequest, tenant: &str, key: Option<String>) -> String {
+        let key = key.unwrap_or_default();
+        let tenant = tenant_for(&call.identity, or_default(tenant, call.tenant()));
+        let shared = call.shared_key(&key);
+        shared.filter(|_| !self.gateway.jobs.needs_earlier_key(tenant, &key)).unwrap_or(key)
+    }
+
     /// Submits a request whose client waits for it.
     pub async fn submit_held(
         &self,
@@ -47,11 +55,10 @@ impl HttpState {
         request: GenerateRequest,
         cancels: bool,
     ) -> Result<(wire::SubmitReply, JobWaiter), Problem> {
-        let has_own_key = call.header("idempotency-key").is_some();
         Ok(self
             .gateway
             .submissions
-            .submit_held(&call.context(), request, cancels, has_own_key)
+            .submit_held(&call.context(), request, cancels, call.key_origin())
             .await?)
     }
 

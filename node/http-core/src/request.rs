@@ -9,7 +9,7 @@ use crate::{headers, messages};
 use atelier_api::input_images::Turn;
 use atelier_api::limits::fair_semaphore::Share;
 use atelier_api::messages::Message;
-use atelier_api::{Principal, RequestContext, Trace, tenant_for};
+use atelier_api::{KeyOrigin, Principal, RequestContext, Trace, tenant_for};
 use atelier_auth::Identity;
 use atelier_ports::traces::Context;
 use atelier_proto::transfer::{SILENCE_MAX, patience};
@@ -36,6 +36,8 @@ pub const BODIES_MIB_MAX: usize = 512;
 pub const BYTES_A_SECOND: u64 = 64 * 1024;
 /// What a key begins with that was made of a proxy's id.
 const BY_PROXY: &str = "request:";
+/// The header of an id that a proxy gives to one request and its resends, and to no other.
+pub const UNIQUE_ID: &str = "x-atelier-request-id";
 /// Digits of a caller's name: enough that two callers do not meet.
 const CALLER_DIGITS: usize = 16;
 
@@ -230,8 +232,35 @@ impl HttpRequest {
     /// A name for this call: by the id that a proxy gave it, which is the same at each peer that the proxy
     /// tries; none without such an id.
     pub fn request_name(&self, body: &[u8]) -> Option<String> {
-        let id = self.headers.get("x-request-id").filter(|id| !id.is_empty())?;
-        Some(digits(&[self.caller.as_bytes(), id.as_bytes(), body].join(&0)))
+        let id = self.id(UNIQUE_ID).or_else(|| self.id("x-request-id"))?;
+        Some(digits(&[self.caller.as_bytes(), id, body].join(&0)))
+    }
+
+    fn id(&self, header: &str) -> Option<&[u8]> {
+        self.headers.get(header).map(|id| id.as_bytes()).filter(|id| !id.is_empty())
+    }
+
+    /// Returns where [`HttpRequest::key`] comes from.
+    pub fn key_origin(&self) -> KeyOrigin {
+        // nginx's ids have 32 characters, and HAProxy's 36.
+        let looks_generated = self.id("x-request-id").is_some_and(|id| matches!(id.len(), 32 | 36));
+        if self.headers.contains_key("idempotency-key") {
+            KeyOrigin::Client
+        } else if self.id(UNIQUE_ID).is_some() {
+            KeyOrigin::Unique
+        } else if looks_generated && self.headers.contains_key("x-forwarded-for") {
+            KeyOrigin::LikelyUnique
+        } else {
+            KeyOrigin::Ambiguous
+        }
+    }
+
+    /// Converts [`HttpRequest::idempotency_key`] to one that survives a rotation of the API key,
+    /// because the keys of a tenant and role share it. `None` for any other key.
+    pub fn shared_key(&self, key: &str) -> Option<String> {
+        let (api_key, digest) = (self.identity.key()?, key.strip_prefix(&self.caller)?);
+        let owner = format!("{} {}", api_key.role as u8, api_key.tenant);
+        Some(digits(owner.as_bytes()) + digest)
     }
 
     /// The key under which a repeat is the same job: the client's, else one of the proxy's id.

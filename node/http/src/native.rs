@@ -133,7 +133,7 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     let mut order = generate_request(&http, sent, &mut fields);
     // A proxy gives each of a client's retries a new request id, which would conflict with the job's id.
     let key = if order.job.job_id.is_empty() { call.key(&body) } else { call.idempotency_key() };
-    order.job.idempotency_key = key?.unwrap_or_default();
+    order.job.idempotency_key = http.stored_key(&call, &order.job.tenant, key?);
     fields.end()?;
     drop(body);
     if control_image.is_some() || given.image.is_some() {
@@ -141,8 +141,11 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     }
     http.attach_control_image(&call, control_image, &mut order.image).await?;
     order.image.source = http.source_of(&mut call, "image", given, &order.image).await?;
-    let accepted = http.gateway.submissions.submit_images(&call.context(), order).await?;
-    respond_to_submission(&http, &call, &accepted, waits).await
+    let key = order.job.idempotency_key.clone();
+    let mut claim = http.gateway.jobs.claim(key, call.key_origin(), waits);
+    let accepted =
+        http.gateway.submissions.submit_claimed(&call.context(), order, &mut claim).await?;
+    respond_to_submission(&http, &call, &accepted, waits).await.inspect(|_| claim.answered())
 }
 
 /// Returns an accepted job at once, or when it has succeeded if the client `waits`.
@@ -173,7 +176,10 @@ async fn respond_to_submission(
             log_index: accepted.log_index,
             ..wire::Job::default()
         };
-        (StatusCode::ACCEPTED, job.unwrap_or_else(|_| unseen()))
+        match job {
+            Err(status) if status.code() == tonic::Code::NotFound => return Err(status.into()),
+            job => (StatusCode::ACCEPTED, job.unwrap_or_else(|_| unseen())),
+        }
     };
     let mut response = reply(status, &Job::with_events_url(&told, &http.links(&call.identity)));
     tell_job(http, &told, response.headers_mut());

@@ -81,15 +81,7 @@ pub(crate) async fn wait(
         on_event(event);
     });
     let say = |words: &str| progress.remark(words);
-    let ended = told_while(context, client, &waiting, say, finish).await.map_err(Failure::from);
-    ended.map_err(|failure| match accepted.duplicate && failure.exit == Exit::NotFound {
-        // A key outlives its job.
-        true => failure.hint(
-            "the job with this key finished earlier and has been deleted; use another \
-             --idempotency-key",
-        ),
-        false => failure,
-    })
+    told_while(context, client, &waiting, say, finish).await.map_err(Failure::from)
 }
 
 /// The file that shows what the picture will be.

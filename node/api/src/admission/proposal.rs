@@ -3,10 +3,11 @@
 use super::{Admission, Admitted};
 use crate::RequestContext;
 use crate::error::internal;
+use crate::messages::{Messages, errors};
 use atelier_proto::client::v1 as wire;
-use atelier_state::{Command, Reply};
+use atelier_state::{Command, LogIndex, Reply};
 use std::time::Duration;
-use tonic::Status;
+use tonic::{Code, Status};
 
 impl Admission {
     /// Proposes one job, within the timeout of a request that began at `begun`.
@@ -33,7 +34,7 @@ impl Admission {
             span.end(proposed.as_ref().err().map(|status| status.message().to_owned()));
         }
 
-        let (_, reply) = proposed?;
+        let reply = proposed?;
         self.proposer.accept_times().record(self.clock.now().saturating_sub(proposed_at));
         self.accepted(context, reply, keep).await
     }
@@ -65,7 +66,7 @@ impl Admission {
             let outcome = async {
                 let (id, keep) = job?;
                 let proposed = replies.next().expect("each command has a reply");
-                let (_, reply) = self.replica.acknowledge(proposed, format_args!("job {id}"))?;
+                let reply = self.replica.acknowledge(proposed, format_args!("job {id}"))?;
                 self.accepted(context, reply, keep).await
             };
             outcomes.push(outcome.await);
@@ -74,10 +75,13 @@ impl Admission {
     }
 
     /// Converts the reply that accepts a job. With `keep`, a repeat stars the job that it repeats.
+    ///
+    /// # Errors
+    /// NOT_FOUND for a repeat whose job no longer exists.
     pub(crate) async fn accepted(
         &self,
         context: &RequestContext,
-        reply: Reply,
+        (index, reply): (LogIndex, Reply),
         keep: bool,
     ) -> Result<wire::SubmitReply, Status> {
         let Reply::Submitted { job, duplicate, log_index } = reply else {
@@ -87,6 +91,15 @@ impl Admission {
 
         let reply =
             wire::SubmitReply { job_id: job.to_string(), duplicate, log_index: log_index.0 };
+        // A key that has outlived its job is answered with the index of the repeat itself.
+        if duplicate && log_index >= index {
+            self.replica.show(log_index, &format!("job {job}")).await?;
+            let found = self.archive.job(context, &reply.job_id).await;
+            found.map_err(|status| match status.code() {
+                Code::NotFound => errors::key_job_deleted(job).status(Code::NotFound),
+                _ => status,
+            })?;
+        }
         if keep {
             self.archive.keep_repeated(context, &reply).await?;
         }
@@ -108,4 +121,11 @@ impl Admission {
             None => command,
         }
     }
+}
+
+/// Returns the job that a submission repeated, if it was refused because that job was deleted.
+pub(crate) fn deleted_job(status: &Status) -> Option<String> {
+    let messages = Messages::of(status);
+    let message = messages.coded().iter().find(|message| message.code == "key_job_deleted")?;
+    message.args.get("job").cloned()
 }

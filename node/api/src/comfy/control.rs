@@ -3,6 +3,7 @@
 use super::entries::Prompt;
 use super::prompt_id::{self, CHOSEN_BYTES_MAX};
 use super::{Comfy, FINISHED, Scope, UNFINISHED};
+use crate::admission::deleted_job;
 use crate::jobs::DELETE_JOBS_MAX;
 use crate::messages::comfy as text;
 use crate::pools::names::first_job;
@@ -88,7 +89,9 @@ impl Comfy {
             (Some(id), Code::AlreadyExists) => {
                 text::prompt_id_taken(id).status(Code::AlreadyExists)
             }
-            _ => status,
+            _ => deleted_job(&status).map_or(status, |job| {
+                text::prompt_id_deleted(chosen.as_ref().unwrap_or(&job)).status(Code::AlreadyExists)
+            }),
         })?;
         self.replica.catch_up(LogIndex(reply.log_index)).await;
         let (view, job) = (self.replica.view(), crate::convert::job_id(&reply.job_id)?);

@@ -3,7 +3,7 @@
 //! A job is cancelled when the last client that waits for it disconnects, unless a client submitted
 //! it without waiting. Clients that lose a connection retry at once, so the job gets a moment first.
 
-use super::Jobs;
+use super::{Claim, Jobs};
 use crate::messages::errors;
 use crate::{Principal, RequestContext, WatchUntil};
 use atelier_ports::tasks;
@@ -31,14 +31,15 @@ const AGAIN: Duration = Duration::from_millis(250);
 
 /// One call that waits for a job.
 pub struct JobWaiter {
-    jobs: Arc<Jobs>,
-    job_id: String,
+    pub(crate) jobs: Arc<Jobs>,
+    pub(crate) job_id: String,
     /// Its client knows how it went.
     told: bool,
     /// Which repetition of a call it is, from 1; 0: it is none.
     tries: u32,
     /// It counts in [`Jobs::has_followed_prompts`].
     is_prompt: bool,
+    claim: Option<Claim>,
 }
 
 impl Jobs {
@@ -47,7 +48,14 @@ impl Jobs {
     pub fn waiter(self: &Arc<Self>, job_id: &str, cancels: bool) -> JobWaiter {
         self.awaited.lock().enter(job_id, cancels);
         let job_id = job_id.to_owned();
-        JobWaiter { jobs: self.clone(), job_id, told: false, tries: 0, is_prompt: false }
+        JobWaiter {
+            jobs: self.clone(),
+            job_id,
+            told: false,
+            tries: 0,
+            is_prompt: false,
+            claim: None,
+        }
     }
 
     /// Notes that a ComfyUI socket follows a prompt. A socket that closes cancels nothing.
@@ -64,30 +72,6 @@ impl Jobs {
         self.followed_prompts.load(Ordering::Relaxed) > 0
     }
 
-    /// Has a repeated call take over the first of some jobs that is no other call's.
-    ///
-    /// A job is another's while a call waits for it, and where it was given to one at the same try or a later one: a client
-    /// that lost its answer once more comes with the next try. So equal calls that are repeated together get a job each.
-    /// That holds at one peer. What others have given is not known here, so calls that are repeated at several peers may
-    /// take over the same job, and share its pictures.
-    pub fn take_over(
-        self: &Arc<Self>,
-        jobs: Vec<wire::SubmitReply>,
-        tries: u32,
-        cancels: bool,
-    ) -> Option<(wire::SubmitReply, JobWaiter)> {
-        let job = {
-            let mut held = self.awaited.lock();
-            let job = jobs.into_iter().find(|job| held.is_free(&job.job_id, tries))?;
-            held.give(&job.job_id, tries);
-            held.enter(&job.job_id, cancels);
-            job
-        };
-        let job_id = job.job_id.clone();
-        let waiter = JobWaiter { jobs: self.clone(), job_id, told: false, tries, is_prompt: false };
-        Some((job, waiter))
-    }
-
     /// Waits for a job to end. If the future is dropped, the waiter decides about the job.
     ///
     /// # Errors
@@ -100,6 +84,10 @@ impl Jobs {
     ) -> Result<wire::Job, Status> {
         let ended = self.clock.timeout(HELD_MAX, self.ended(context, accepted)).await;
         waiter.told();
+        if !matches!(ended, Some(Ok(_))) {
+            // The job continues, and a retry may adopt it.
+            waiter.claim = None;
+        }
 
         ended.ok_or_else(|| {
             errors::job_still_running(&accepted.job_id, HELD_MAX.as_secs())
@@ -196,10 +184,14 @@ impl JobWaiter {
         self.told = true;
     }
 
-    /// Has the job be a repeated call's, as [`Jobs::take_over`] does.
-    pub fn give(&mut self, tries: u32) {
+    /// Notes which retry the request is, since a client pauses longer before each.
+    pub fn set_tries(&mut self, tries: u32) {
         self.tries = tries;
-        self.jobs.awaited.lock().give(&self.job_id, tries);
+    }
+
+    pub(crate) fn with_claim(mut self, claim: Claim) -> JobWaiter {
+        self.claim = Some(claim);
+        self
     }
 }
 
@@ -207,6 +199,10 @@ impl Drop for JobWaiter {
     fn drop(&mut self) {
         if self.is_prompt {
             self.jobs.followed_prompts.fetch_sub(1, Ordering::Relaxed);
+        }
+
+        if let Some(claim) = self.claim.take().filter(|_| self.told) {
+            claim.answered();
         }
 
         // Where the peer leaves its clients are sent elsewhere, and find their jobs there.

@@ -7,7 +7,8 @@ use super::Jobs;
 use crate::beside;
 use atelier_auth::Identity;
 use atelier_proto::client::v1 as wire;
-use atelier_state::{CancelCause, Job, JobId, State};
+use atelier_state::{CancelCause, Job, JobId, State, Submit, features};
+use bytes::Bytes;
 use std::cmp::Reverse;
 use tonic::Status;
 
@@ -20,7 +21,7 @@ const FEW: usize = 2_048;
 /// Between the key of a call and the number of its jobs that were called off.
 pub(crate) const ANEW: char = '~';
 /// Between the key of a call and the place of a job that draws a part of its pictures.
-const PART: char = '+';
+pub(super) const PART: char = '+';
 
 /// The most jobs that one lookup returns.
 const JOBS_MAX: usize = 256;
@@ -168,8 +169,7 @@ impl Jobs {
         .await
     }
 
-    /// Lists the jobs that a retried request may take over: the unfinished ones, then those that
-    /// just succeeded, each newest first.
+    /// Lists the jobs that a retried request may adopt: the unfinished ones, newest first.
     pub async fn equal_jobs(&self, keys: Keys) -> Result<Vec<wire::SubmitReply>, Status> {
         self.replica.catch_up_with_leader().await;
         let accepted = |job: &Job| wire::SubmitReply {
@@ -177,10 +177,10 @@ impl Jobs {
             duplicate: true,
             log_index: job.accepted.0,
         };
-        self.look_up(move |state, now_ms| {
+        self.look_up(move |state, _| {
             let mut jobs = unfinished(state, &keys);
             jobs.sort_by_key(|job| Reverse(job.sequence));
-            jobs.into_iter().chain(lately(state.succeeded(), &keys, now_ms)).map(accepted).collect()
+            jobs.into_iter().map(accepted).collect()
         })
         .await
     }
@@ -194,6 +194,15 @@ impl Jobs {
     /// Whether a job has this idempotency key, as far as this node knows.
     pub fn is_key_taken(&self, tenant: &str, key: &str) -> bool {
         self.replica.state().key_owner(tenant, key).is_some()
+    }
+
+    /// Whether a request must use the key that releases up to 0.3 derive from its API key: it was
+    /// used before, or a node of such a release may get the retry.
+    pub fn needs_earlier_key(&self, tenant: &str, key: &str) -> bool {
+        let state = self.replica.state();
+        let (tenant, idempotency_key) = (tenant.into(), Some(key.into()));
+        let probe = Submit { tenant, idempotency_key, ..Submit::new(JobId(0), "", Bytes::new()) };
+        state.features() < features::RESILIENCE || state.is_repeat(&probe)
     }
 
     /// Returns where a job stands in its request.

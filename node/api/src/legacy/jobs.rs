@@ -2,13 +2,21 @@
 
 use crate::{
     DeletedJobs, FieldFault, Gateway, GenerateRequest, JobEvents, JobFilter, JobWaiter, KeptJobs,
-    KeyedJob, Keys, Listed, Part, RequestContext, WatchUntil,
+    KeyOrigin, KeyedJob, Keys, Listed, Part, RequestContext, WatchUntil,
 };
 use atelier_proto::client::v1 as wire;
 use atelier_state::{CancelCause, Digest, JobId};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
+
+#[doc(hidden)]
+impl JobWaiter {
+    pub fn give(&mut self, tries: u32) {
+        self.set_tries(tries);
+        self.jobs.awaited.lock().give(&self.job_id, tries);
+    }
+}
 
 #[doc(hidden)]
 impl Gateway {
@@ -133,7 +141,15 @@ impl Gateway {
         tries: u32,
         cancels: bool,
     ) -> Option<(wire::SubmitReply, JobWaiter)> {
-        self.jobs.take_over(jobs, tries, cancels)
+        let job = {
+            let mut calls = self.jobs.awaited.lock();
+            let job = jobs.into_iter().find(|job| calls.is_free(&job.job_id, tries))?;
+            calls.give(&job.job_id, tries);
+            job
+        };
+        let mut waiter = self.jobs.waiter(&job.job_id, cancels);
+        waiter.set_tries(tries);
+        Some((job, waiter))
     }
 
     pub async fn end_of(
@@ -253,7 +269,8 @@ impl Gateway {
         cancels: bool,
         has_own_key: bool,
     ) -> Result<(wire::SubmitReply, JobWaiter), Status> {
-        self.submissions.submit_held(context, request, cancels, has_own_key).await
+        let origin = if has_own_key { KeyOrigin::Client } else { KeyOrigin::Unique };
+        self.submissions.submit_held(context, request, cancels, origin).await
     }
 
     pub async fn submit_images(

@@ -202,7 +202,9 @@ fn prefer_undrained(
 
 fn in_progress(leaves: NodeId, done: u64, total: u64, item: &str) -> Status {
     let percent = (u128::from(done) * 100).checked_div(u128::from(total)).unwrap_or(0);
-    let mut status = unavailable(errors::hand_over_in_progress(leaves, percent), None);
+    let text =
+        vec![errors::hand_over_in_progress(leaves, percent), errors::images_still_copying(leaves)];
+    let mut status = unavailable(text, None);
     if let Ok(progress) = MetadataValue::try_from(format!("{done}/{total}")) {
         status.metadata_mut().insert(HAND_OVER, progress);
     }
@@ -215,6 +217,14 @@ fn refusal(leaves: NodeId, count: u64, owners: &[Owner], cause: Option<&str>) ->
     let mut text = vec![errors::hand_over_incomplete(leaves, names.join(", "))];
     let unnamed = count.saturating_sub(names.len() as u64);
     text.extend((unnamed > 0).then(|| errors::hand_over_more(unnamed)));
+
+    // Images sort after the other owners, so those that are not listed count as images.
+    let is_image = |it: &&Owner| matches!(it, Owner::Input(_) | Owner::Result(_) | Owner::Upload);
+    let images = count.saturating_sub(owners.iter().filter(|it| !is_image(it)).count() as u64);
+    text.extend((images > 0).then(|| match cause {
+        Some(_) => errors::images_only_on_node(images, leaves),
+        None => errors::images_not_listed(leaves, "timeout"),
+    }));
     text.push(match cause {
         Some(cause) => errors::hand_over_failed(cause),
         None => errors::hand_over_node_unresponsive(leaves),
@@ -250,6 +260,20 @@ mod tests {
         drop((copying, refused));
         assert_eq!(departures.at(Duration::ZERO), BTreeSet::from([NodeId(1)]));
         assert!(departures.at(until).is_empty(), "its client has given up");
+    }
+
+    #[test]
+    fn a_removal_reports_the_codes_of_release_0_2() {
+        let has = |status: &Status, code: &str| {
+            crate::messages::Messages::of(status).coded().iter().any(|it| it.code == code)
+        };
+        let owners = [Owner::Lora("ink".to_owned()), Owner::Result(atelier_state::JobId(1))];
+        let refused = refusal(NodeId(3), 2, &owners, Some("disk full"));
+        assert!(has(&refused, "images_only_on_node") && refused.message().contains("least 1 "));
+        assert!(has(&refusal(NodeId(3), 2, &owners, None), "images_not_listed"));
+        assert!(has(&in_progress(NodeId(3), 1, 2, ""), "images_still_copying"));
+        let only_a_lora = refusal(NodeId(3), 1, &owners[..1], Some("disk full"));
+        assert!(!has(&only_a_lora, "images_only_on_node"));
     }
 
     #[test]

@@ -214,6 +214,9 @@ crate::message_catalog! {
     pub(crate) retry_purged(job, retry) =
         "job {job} was already retried as {retry}, which has ended and was purged; submit a new \
          job";
+    pub(crate) key_job_deleted(job) =
+        "this request repeats job {job}, which has ended and was deleted; to run it again, use a \
+         new idempotency key and job id";
     pub(crate) idempotency_conflict(job) =
         "this idempotency key or job id was used for another request, job {job}; repeat that \
          request unchanged, or use a new key or id. Once that job is purged, a changed default \
@@ -532,8 +535,13 @@ crate::message_catalog! {
          `atelier member list` before you retry";
     pub(crate) transfer_refused(reason) = "leadership was not transferred: {reason}";
     pub(crate) hand_over_in_progress(node, percent) =
-        "the staying members are still copying the data of node {node} ({percent}%); retry to \
-         continue";
+        "the staying members are still copying the data of node {node} ({percent}%)";
+    pub(crate) images_still_copying(node) =
+        "node {node} stays until its images are copied; retry to continue";
+    pub(crate) images_only_on_node(count, node) =
+        "at least {count} images are stored only on node {node}";
+    pub(crate) images_not_listed(node, reason) =
+        "it is unknown which images only node {node} stores ({reason})";
     pub(crate) hand_over_awaits_replacement(node) =
         "the replacement, node {node}, cannot store data yet, and no other member can; start it \
          and retry";

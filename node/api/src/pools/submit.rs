@@ -17,7 +17,7 @@ use atelier_ports::view::View;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
 use atelier_state::lists::PhaseKind;
-use atelier_state::{Digest, Refusal, Reply, State, Submit, features};
+use atelier_state::{Digest, LogIndex, Refusal, Reply, State, Submit, features};
 use atelier_workflow::json::raw;
 use atelier_workflow::{INPUT_FILES_MAX, InputName, Request, WorkflowError};
 use bytes::Bytes;
@@ -40,8 +40,8 @@ struct Workflow {
 enum Prepared {
     /// Its files are stored, and it is admitted.
     New(Box<Admitted>),
-    /// It repeats the job of this reply.
-    Repeat(Reply),
+    /// It repeats the job of this reply, as of this index.
+    Repeat(LogIndex, Reply),
 }
 
 impl Pools {
@@ -123,7 +123,9 @@ impl Pools {
 
         match prepared? {
             Prepared::New(job) => self.admission.propose(context, *job, begun).await,
-            Prepared::Repeat(reply) => self.admission.accepted(context, reply, keep).await,
+            Prepared::Repeat(at, reply) => {
+                self.admission.accepted(context, (at, reply), keep).await
+            }
         }
     }
 
@@ -164,7 +166,7 @@ impl Pools {
             state.check_webhook(&submit, target).map_err(|refusal| refused(&refusal))?;
         }
         if let Some(repeat) = state.reply_to_repeat(applied, &submit) {
-            return repeat.map(Prepared::Repeat).map_err(|refusal| refused(&refusal));
+            return Ok(Prepared::Repeat(applied, repeat.map_err(|refusal| refused(&refusal))?));
         }
 
         let pool = admitting_pool(&state, named, &submit.tenant)?;

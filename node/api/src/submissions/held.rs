@@ -3,7 +3,7 @@
 use super::Submissions;
 use crate::jobs::key_lookup::ANEW;
 use crate::messages::errors;
-use crate::{GenerateRequest, JobWaiter, RequestContext};
+use crate::{Claim, GenerateRequest, JobWaiter, KeyOrigin, RequestContext};
 use atelier_proto::client::v1 as wire;
 use atelier_state::CancelCause;
 use atelier_state::limits::NAME_BYTES_MAX;
@@ -25,21 +25,41 @@ impl Submissions {
         context: &RequestContext,
         mut request: GenerateRequest,
         cancels: bool,
-        has_own_key: bool,
+        origin: KeyOrigin,
     ) -> Result<(wire::SubmitReply, JobWaiter), Status> {
         request.job.job_id = self.admission.new_job_id().to_string();
         let mut waiter = self.jobs.waiter(&request.job.job_id, cancels);
-        let accepted = self.submit_images(context, request).await;
+        let mut claim = self.jobs.claim(request.job.idempotency_key.clone(), origin, cancels);
+        let accepted = self.submit_claimed(context, request, &mut claim).await;
 
         // A repeat gets the earlier job. The new waiter comes first, so a job always has one.
         let held = accepted.map(|accepted| {
             // A job that a client repeats with its own key may have been submitted without waiting.
-            let is_own = !has_own_key || !accepted.duplicate;
-            let waiter = self.jobs.waiter(&accepted.job_id, cancels && is_own);
+            let is_own = origin != KeyOrigin::Client || !accepted.duplicate;
+            let waiter = self.jobs.waiter(&accepted.job_id, cancels && is_own).with_claim(claim);
             (accepted, waiter)
         });
         waiter.told();
         held
+    }
+
+    /// Accepts a request under a claimed key, which never gets another request's job.
+    ///
+    /// # Errors
+    /// As [`Submissions::submit_images`].
+    pub async fn submit_claimed(
+        &self,
+        context: &RequestContext,
+        mut request: GenerateRequest,
+        claim: &mut Claim,
+    ) -> Result<wire::SubmitReply, Status> {
+        loop {
+            request.job.idempotency_key = claim.key();
+            let outcome = self.submit_images(context, request.clone()).await;
+            if claim.accepts(outcome.as_ref()).await {
+                return outcome;
+            }
+        }
     }
 
     /// Accepts a request. If its key's job was cancelled by a disconnect, it gets a new job.

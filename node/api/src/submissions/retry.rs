@@ -1,13 +1,14 @@
 //! Submits a failed job again.
 
 use super::Submissions;
+use crate::admission::deleted_job;
 use crate::messages::errors;
 use crate::models::check_served;
 use crate::webhooks::inherited;
 use crate::{RequestContext, convert, not_found, visible_job};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
-use atelier_state::{LogIndex, Phase};
+use atelier_state::Phase;
 use tonic::{Code, Status};
 
 impl Submissions {
@@ -53,19 +54,11 @@ impl Submissions {
             drop(view);
             self.resolver.adapters.check_retry(context, &submit).await?;
             let job = self.admission.intake(context).admit(submit, webhook).await?;
-            let reply = self.admission.propose(context, job, begun).await?;
-
-            // A retry's idempotency key outlives its job.
-            if reply.duplicate {
-                let first = convert::job_id(&reply.job_id)?;
-                self.replica
-                    .show(LogIndex(reply.log_index), &format!("retrying job {failed}"))
-                    .await?;
-                if self.replica.state().job(first).is_none() {
-                    return Err(errors::retry_purged(failed, first).status(Code::NotFound));
-                }
-            }
-            Ok(reply)
+            let proposed = self.admission.propose(context, job, begun).await;
+            proposed.map_err(|status| match deleted_job(&status) {
+                Some(first) => errors::retry_purged(failed, first).status(Code::NotFound),
+                None => status,
+            })
         };
         self.requests.measured(context, rpc::RETRY_JOB, operation).await
     }

@@ -11,8 +11,8 @@ use crate::request::{BODY_BYTES_MAX, HttpRequest};
 use crate::routes::{Route, get, post};
 use crate::schema::{Schema, array, at_least, boolean, integer, object, record, string};
 use crate::{HttpState, ok};
-use atelier_api::beside;
 use atelier_api::comfy::{Chosen, HistoryPage};
+use atelier_api::{KeyOrigin, beside};
 use atelier_http_core::csrf;
 use atelier_workflow::REQUEST_BYTES_MAX;
 use atelier_workflow::validation::Verdict;
@@ -70,7 +70,7 @@ fn chosen_schema() -> Schema {
 async fn submit(State(http): State<HttpState>, place: Place, request: Request) -> Answer {
     csrf::check_workflow_origin(&http, &request)?;
     let (call, body) = HttpRequest::read_without_images(&http, request, REQUEST_BYTES_MAX).await?;
-    let (context, key) = (call.context(), call.key(&body)?.unwrap_or_default());
+    let (context, key) = (call.context(), http.stored_key(&call, "", call.key(&body)?));
     let request = http.gateway.pools.read_workflow(&context, body).await?;
     let Verdict { error, node_errors, .. } =
         http.gateway.comfy.validate_prompt(&context, &place.pool, &key, &request).await?;
@@ -80,8 +80,17 @@ async fn submit(State(http): State<HttpState>, place: Place, request: Request) -
         return Ok(response);
     }
 
-    let (reply, prompt) =
-        http.gateway.comfy.submit_prompt(&context, &place.pool, key, request).await?;
+    let origin = if request.prompt_id.is_some() { KeyOrigin::Client } else { call.key_origin() };
+    let mut claim = http.gateway.jobs.claim(key, origin, false);
+    let (reply, prompt) = loop {
+        let (key, request) = (claim.key(), request.clone());
+        let outcome = http.gateway.comfy.submit_prompt(&context, &place.pool, key, request).await;
+        if claim.accepts(outcome.as_ref().map(|(reply, _)| reply)).await {
+            break outcome?;
+        }
+    };
+    claim.answered();
+
     let mut response =
         ok(&json!({ "prompt_id": prompt.id, "number": prompt.number, "node_errors": node_errors }));
     put(response.headers_mut(), "x-job-id", &reply.job_id);

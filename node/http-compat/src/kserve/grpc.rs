@@ -59,7 +59,7 @@ impl Inference {
         let call = HttpRequest::of(metadata.into_headers(), &extensions, open);
         let selected =
             select(http, &call, &request.model_name, named(&request.model_version)).await?;
-        let key = call.key(&request.encode_to_vec())?;
+        let key = http.stored_key(&call, "", call.key(&request.encode_to_vec())?);
         let named = request.outputs.iter().map(|output| (output.name.as_str(), Form::Plain));
         let wanted = Wanted::of(&named.collect::<Vec<_>>(), Form::Plain)?;
         let tensors = Tensors::of_message(&request)?;

@@ -6,11 +6,15 @@ use atelier_api::{GenerateRequest, warning};
 use atelier_proto::client::v1 as wire;
 
 /// Options of OpenAI's own models, each with the values that ask for nothing.
-const OPTIONS: [(&str, &[&str]); 3] =
-    [("quality", &["", "auto", "standard"]), ("style", &[""]), ("input_fidelity", &["", "low"])];
+const OPTIONS: [(&str, &[&str]); 4] = [
+    ("moderation", &[""]),
+    ("quality", &["", "auto", "standard"]),
+    ("style", &[""]),
+    ("input_fidelity", &["", "low"]),
+];
 
 /// Fields that do not affect the image.
-const HARMLESS: [&str; 4] = ["user", "moderation", "vae_use_slicing", "metadata"];
+const HARMLESS: [&str; 3] = ["user", "vae_use_slicing", "metadata"];
 /// Other servers' spellings, and ours.
 const ALIASES: [(&str, &str); 4] = [
     ("steps", "num_inference_steps"),

@@ -17,7 +17,7 @@ use axum::response::Response;
 
 pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Response, Problem> {
     let (mut call, mut fields, body) = HttpRequest::fields_with_pictures(http, request).await?;
-    let name = Name::read(http, &call, &mut fields, &body)?;
+    let name = Name::read(http, &mut call, &mut fields, &body)?;
     drop(body);
     ignored_params::accept_aliases(&mut fields);
     let (reused, mut fields) = Reused::read(http, fields).await?;

@@ -102,10 +102,11 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     }
     // A proxy gives each retry a new request id, which would conflict with the job's id.
     let key = if sent.id.is_none() { call.key(&body) } else { call.idempotency_key() };
+    let tenant = sent.tenant.unwrap_or_default();
+    let key = http.stored_key(&call, &tenant, key?);
     let job = wire::SubmitRequest {
         job_id: sent.id.unwrap_or_default(),
-        tenant: sent.tenant.unwrap_or_default(),
-        idempotency_key: key?.unwrap_or_default(),
+        tenant,
         priority: sent.priority.map_or(0, |priority| priority.0 + 1),
         deadline_s: sent.deadline_s.unwrap_or(0),
         max_runtime_s: sent.max_runtime_s.unwrap_or(0),
@@ -116,10 +117,19 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     fields.end()?;
     drop(body);
     let pool = sent.pool.unwrap_or_default();
-    let accepted =
-        http.gateway.pools.submit_workflow_json(&call.context(), job, &pool, workflow).await?;
+    let (context, waits) = (call.context(), sent.wait.unwrap_or(false));
+    let mut claim = http.gateway.jobs.claim(key, call.key_origin(), waits);
+    let accepted = loop {
+        let job = wire::SubmitRequest { idempotency_key: claim.key(), ..job.clone() };
+        let outcome =
+            http.gateway.pools.submit_workflow_json(&context, job, &pool, workflow.clone()).await;
+        if claim.accepts(outcome.as_ref()).await {
+            break outcome?;
+        }
+    };
+    drop(workflow);
     call.taken = None;
-    respond_to_submission(&http, &call, &accepted, sent.wait.unwrap_or(false)).await
+    respond_to_submission(&http, &call, &accepted, waits).await.inspect(|_| claim.answered())
 }
 
 /// Takes the workflow out of a body as it was written, and leaves an empty object in its place.

@@ -55,6 +55,7 @@ views! {
         served_model: String = job.served_model().map(str::to_owned),
         path: String = None,
         waiting_reason: &'static str = None,
+        error_code: String = None,
         pool: String = None,
         workflow: Box<WorkflowView> = None,
         #[serde(flatten)]
@@ -132,6 +133,7 @@ impl JobView {
     pub(crate) fn with_options(mut self, job: &JobInfo) -> Self {
         self.waiting_reason = job.waiting_reason().map(WaitingReason::word);
         self.objects = job.objects().into();
+        self.error_code = job.error_code().map(str::to_owned);
         self.pool = job.pool().map(str::to_owned);
         self.workflow = job.workflow().map(|workflow| Box::new(WorkflowView::new(&workflow)));
         self.webhook = job.webhook().map(|WebhookInfo { url, state, error, .. }| {

@@ -79,6 +79,8 @@ responses! {
         events_url: String = None,
         /// Why a queued job cannot start: paused, no_worker, storage or unhealthy_worker. Absent if it only waits for its turn
         waiting_reason: String = non_empty(&job.waiting_reason),
+        /// deadline_missed if the job failed at or after its deadline
+        error_code: String = non_empty(&job.error_code),
         /// The URL that is told of the job's end
         webhook: String = non_empty(&job.webhook),
         /// waiting (for the job's end), pending, delivered or failed

@@ -133,6 +133,7 @@ export const errors: Record<string, string> = {
   job_not_failed: "任务 {job} 的状态是 {phase}，只有失败或图片已丢失的任务才能重试",
   served_not_retried: "任务 {job} 是发给上游模型的请求，其请求体不会保存；请重新发送请求",
   retry_purged: "任务 {job} 已重试为 {retry}，后者已结束并被清除；请提交新任务",
+  key_job_deleted: "此请求重复了任务 {job}，该任务已结束并被删除；如需再次运行，请使用新的幂等键和任务 ID",
   idempotency_conflict:
     "此幂等键或任务 ID 已用于另一个请求（任务 {job}）；请原样重复该请求，或使用新的标识",
   lease_ended: "租约已结束；此任务最新的令牌是 {token}",
@@ -294,7 +295,10 @@ export const errors: Record<string, string> = {
   membership_change_unanswered:
     "领导者已收到变更但没有响应，变更可能已生效；请先查看成员列表再重试",
   transfer_refused: "未能移交领导权：接任者必须是正在运行且日志已跟上的投票成员（{reason}）",
-  hand_over_in_progress: "留下的成员仍在复制节点 {node} 的数据（{percent}%）；重试即可继续",
+  hand_over_in_progress: "留下的成员仍在复制节点 {node} 的数据（{percent}%）",
+  images_still_copying: "节点 {node} 会保留到其图片复制完毕；重试即可继续",
+  images_only_on_node: "至少有 {count} 张图片只存于节点 {node}",
+  images_not_listed: "无法得知哪些图片只存于节点 {node}（{reason}）",
   hand_over_awaits_replacement:
     "接替的节点 {node} 尚不能存储数据，也没有其他成员可以存储；请启动它后重试",
   hand_over_incomplete: "节点 {node} 未被移除，因为留下的成员缺少 {names}",

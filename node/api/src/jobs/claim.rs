@@ -1,0 +1,171 @@
+//! Decides whether a request without an idempotency key may adopt an existing job.
+//!
+//! The node derives a key for such a request, and another request may have the same one: an
+//! application forwards one `X-Request-Id` with all its calls. So a request claims its key on its
+//! node, and gives it up if it is cut off. Only a job whose key no node claims can be adopted.
+
+use super::key_lookup::{ANEW, PART};
+use super::{JobWaiter, Jobs, Keys};
+use atelier_ports::tasks;
+use atelier_proto::client::v1 as wire;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Code, Status};
+
+/// How long after a job's acceptance a proxy may resend its request. It does so after 20 s.
+const RESEND_WITHIN: Duration = Duration::from_secs(60);
+/// How long a node may take to notice that a proxy has closed a connection.
+const CLOSE_NOTICED_WITHIN: Duration = Duration::from_millis(250);
+/// How long a retry searches for a job to adopt.
+const SEARCH_MAX: Duration = Duration::from_secs(2);
+/// Precedes the random part of a key that replaces one which was taken.
+const OTHER: char = '.';
+
+/// Where the idempotency key of a request comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyOrigin {
+    /// The client chose it.
+    Client,
+    /// An id that only this request and its resends have.
+    Unique,
+    /// An id that looks like those of the proxy files up to 0.3, which are unique.
+    LikelyUnique,
+    /// An id that other requests may have too.
+    Ambiguous,
+}
+
+/// A request's claim on its key. Dropping it unanswered leaves the job to a retry.
+pub struct Claim {
+    jobs: Arc<Jobs>,
+    key: String,
+    origin: KeyOrigin,
+    waits: bool,
+    is_held: bool,
+}
+
+impl Jobs {
+    /// Claims the key of a request, which `waits` if it is answered only when its job has ended.
+    pub fn claim(self: &Arc<Self>, key: String, origin: KeyOrigin, waits: bool) -> Claim {
+        let is_held = match origin {
+            KeyOrigin::Client => false,
+            // A retry searches for any job that was waited for.
+            KeyOrigin::Unique => waits && !key.is_empty(),
+            _ => !key.is_empty(),
+        };
+        if is_held {
+            self.awaited.lock().claim(&key);
+        }
+        Claim { jobs: self.clone(), key, origin, waits, is_held }
+    }
+
+    /// Has a retry wait for one of the selected jobs whose request was cut off.
+    pub async fn adopt(
+        self: &Arc<Self>,
+        keys: Keys,
+    ) -> Result<Option<(wire::SubmitReply, JobWaiter)>, Status> {
+        let candidates = self.equal_jobs(keys).await?;
+        let search = async {
+            for job in candidates {
+                let Some(key) = self.claimed_key(&job) else { continue };
+                let claim = self.claim(key, KeyOrigin::Ambiguous, true);
+                if claim.may_adopt(&job).await {
+                    let waiter = self.waiter(&job.job_id, true).with_claim(claim);
+                    return Some((job, waiter));
+                }
+            }
+            None
+        };
+        Ok(self.clock.timeout(SEARCH_MAX, search).await.flatten())
+    }
+
+    fn claimed_key(&self, job: &wire::SubmitReply) -> Option<String> {
+        let state = self.replica.state();
+        let key = state.job(job.job_id.parse().ok()?)?.submit.idempotency_key.as_deref()?;
+        key.split(ANEW).next().map(str::to_owned)
+    }
+}
+
+impl Claim {
+    /// Returns the key to submit with.
+    pub fn key(&self) -> String {
+        self.key.clone()
+    }
+
+    /// Returns whether the outcome of a submission is this request's. If it is not, the claim moves
+    /// to a new key, and the caller submits again. That happens at most once.
+    pub async fn accepts(&mut self, outcome: Result<&wire::SubmitReply, &Status>) -> bool {
+        if !self.is_held || self.origin == KeyOrigin::Unique {
+            return true;
+        }
+        let is_own = match outcome {
+            Ok(reply) => !reply.duplicate || self.may_adopt(reply).await,
+            Err(status) => !matches!(status.code(), Code::AlreadyExists | Code::NotFound),
+        };
+        if !is_own {
+            let (request, part) = self.key.split_at(self.key.find(PART).unwrap_or(self.key.len()));
+            let request = request.split(OTHER).next().unwrap_or(request);
+            let mut random = [0; 8];
+            self.jobs.entropy.fill(&mut random);
+            let key = format!("{request}{OTHER}{:x}{part}", u64::from_be_bytes(random));
+
+            self.is_held = false;
+            self.jobs.awaited.lock().release(&self.key);
+            *self = self.jobs.claim(key, KeyOrigin::Unique, self.waits);
+        }
+        is_own
+    }
+
+    /// Notes that the request was answered. The claim then lasts as long as a resend is believed.
+    pub fn answered(mut self) {
+        if std::mem::take(&mut self.is_held) {
+            let (clock, awaited) = (self.jobs.clock.clone(), self.jobs.awaited.clone());
+            let key = self.key();
+            tasks::spawn(async move {
+                clock.sleep(RESEND_WITHIN).await;
+                awaited.lock().release(&key);
+            });
+        }
+    }
+
+    async fn may_adopt(&self, accepted: &wire::SubmitReply) -> bool {
+        let jobs = &self.jobs;
+        jobs.replica.catch_up_with_own_writes().await;
+        let (is_unfinished, age_ms) = {
+            let state = jobs.replica.state();
+            let job = accepted.job_id.parse().ok().and_then(|id| state.job(id));
+            let age_ms =
+                job.map(|job| jobs.clock.wall_ms().saturating_sub(job.submit.submitted_ms));
+            (job.is_some_and(|job| !job.phase.is_terminal()), age_ms.unwrap_or(0))
+        };
+
+        // A node that has died cannot tell whether it answered, but this job had no answer yet.
+        let is_unanswered = self.waits && is_unfinished;
+        if self.origin != KeyOrigin::LikelyUnique {
+            return is_unanswered && jobs.is_claimed_by_others(&self.key).await == Some(false);
+        }
+
+        if !is_unanswered && Duration::from_millis(age_ms) >= RESEND_WITHIN {
+            return false;
+        }
+        if jobs.is_claimed_by_others(&self.key).await != Some(true) {
+            return true;
+        }
+        jobs.clock.sleep(CLOSE_NOTICED_WITHIN).await;
+        jobs.is_claimed_by_others(&self.key).await != Some(true)
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        if !self.is_held {
+            return;
+        }
+        let mut calls = self.jobs.awaited.lock();
+        calls.release(&self.key);
+        // The client has not received the images of the request's earlier jobs either.
+        if let Some((request, _)) = self.key.split_once(PART) {
+            calls.release_all(|key| key.split(PART).next() == Some(request));
+        }
+    }
+}
