@@ -6,6 +6,7 @@
 mod canvas;
 pub(crate) mod edges;
 mod fit;
+mod masks;
 mod notices;
 mod renew;
 mod store;
@@ -29,6 +30,8 @@ use atelier_state::Digest;
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
 use image::RgbImage;
+pub(crate) use masks::MaskRules;
+pub use masks::{mask_warning, transparency_warning};
 use renew::SentUploads;
 use std::sync::Arc;
 pub(crate) use store::Uploader;
@@ -132,6 +135,14 @@ impl Inputs {
     pub async fn as_png(&self, image: Bytes) -> Result<Bytes, Status> {
         let work = move || Ok(label::carry(&image, imaging::normalize(&image, usize::MAX, None)?));
         self.requests.rewritten(work).await
+    }
+
+    /// Returns what an image selects as a mask, as a PNG in which white is regenerated.
+    ///
+    /// # Errors
+    /// As [`Requests::rewritten`](crate::services::Requests::rewritten).
+    pub async fn as_mask(&self, image: Bytes) -> Result<Bytes, Status> {
+        self.requests.rewritten(move || masks::preview(&image)).await
     }
 
     /// Stores an input image that arrives in chunks.

@@ -10,13 +10,12 @@ use crate::adapters::Adapters;
 use crate::archive::Archive;
 use crate::convert::{self, NewJob};
 use crate::gateway::Common;
-use crate::input_images::{Inputs, Uploader};
+use crate::input_images::{Inputs, MaskRules, Uploader};
 use crate::models::{Models, options};
 use crate::replica::Replica;
 use crate::{GenerateRequest, RequestContext};
 use atelier_engine::text_to_image::input_images;
 use atelier_ports::Entropy;
-use atelier_prompt::options::editing::SOFT;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::submit_request::Parameters;
 use atelier_state::{State, features};
@@ -74,21 +73,24 @@ impl Resolver {
         }
 
         let mut uploader = Uploader { tenant: request.job.tenant.clone(), accepted: Vec::new() };
-        let mut may_soften = state.features() >= features::FRAMING;
-        match retry::first_job(&state, context, &request.job)? {
+        let rules = match retry::first_job(&state, context, &request.job)? {
             Some(first) => {
                 self.inherit(&state, &first, &mut request)?;
                 uploader.accepted = input_images(&first.spec);
-                may_soften = first.spec.editing.as_ref().is_some_and(|it| it.mask_mode == SOFT);
+                MaskRules::new(state.features(), Some(&first.spec))
             }
-            None => self.resolve_new(&state, &mut request).await?,
-        }
+            None => {
+                self.resolve_new(&state, &mut request).await?;
+                MaskRules::new(state.features(), None)
+            }
+        };
         drop(state);
 
         self.choose_seed(context, &mut request);
-        let GenerateRequest { mut image, mut job, .. } = request;
+        let GenerateRequest { mut image, mut job, interface, .. } = request;
+        let rules = rules.with_request(&mut image, interface);
         let inputs = input_images(&image);
-        job.warnings.extend(self.inputs.fit(context, &uploader, &mut image, may_soften).await?);
+        job.warnings.extend(self.inputs.fit(context, &uploader, &mut image, rules).await?);
         job.warnings.extend(self.inputs.fit_control_image(context, &uploader, &mut image).await?);
         self.inputs.renew_uploads(&uploader, inputs, &image).await;
         job.warnings.extend(options::check(&image)?);

@@ -26,7 +26,7 @@ pub enum Picture {
 #[derive(Default)]
 pub struct Given {
     pub image: Option<Picture>,
-    /// As [`atelier_imaging::mask`] reads it.
+    /// As [`atelier_imaging::Mask::read`] reads it.
     pub mask: Option<Picture>,
     /// 0: the default.
     pub strength: f64,
@@ -148,7 +148,7 @@ impl HttpState {
         given: Given,
         job: &wire::TextToImage,
     ) -> Result<Option<wire::Source>, Problem> {
-        let is_whole = keeps_size(job);
+        let is_whole = keeps_size(job) || given.mask.is_some() && (job.width, job.height) == (0, 0);
         let Some(image) = given.image else {
             call.taken = None;
             return Ok(None);

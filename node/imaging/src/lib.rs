@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! file ─ decode ─► upright sRGB with alpha ─┬─ flatten ─┬─ cover ─ to_png ─► engine
-//!                      (what is stored)     └─ mask ────┘
+//!                      (what is stored)     └─ Mask ────┘
 //! ```
 //!
 //! Every function is synchronous and deterministic. The crate knows nothing of requests or of
@@ -18,10 +18,13 @@ mod encode;
 mod error;
 mod format;
 pub mod label;
+mod legacy;
 mod levels;
 #[cfg(test)]
 mod limit_tests;
 mod mask;
+#[cfg(test)]
+mod mask_tests;
 pub mod metadata;
 mod resize;
 #[cfg(test)]
@@ -36,7 +39,8 @@ pub use decode::{
 pub use edges::canny;
 pub use encode::{mask_to_png, to_jpeg, to_png, to_webp};
 pub use error::Error;
+pub use legacy::mask;
 pub use levels::{Contrast, Greys, contrast, greys};
-pub use mask::{mask, mask_of_transparency, selects_nothing};
+pub use mask::{Mask, MaskDoubt, loses_transparency, mask_of_transparency, selects_nothing};
 pub use resize::{Crop, cover, cover_mask, thumbnail};
 pub use upload::{Header, header, is_plain, is_reduced, normalize, normalize_whole, tenant_of};

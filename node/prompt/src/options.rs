@@ -138,7 +138,9 @@ pub fn text_of(value: &Value) -> String {
 /// Returns the feature level and the kind of a job's newest option.
 fn newest(image: &wire::TextToImage) -> (u32, &'static str) {
     let options = stored(image).into_iter().map(|(option, _)| (option.level, option.kind));
-    let size = unaligned_side(image).map(|_| (editing::LEVEL, editing::KIND));
+    // A job may have a result's size without any option of its group.
+    let is_framed = unaligned_side(image).is_some() || image.editing.is_some();
+    let size = is_framed.then_some((editing::LEVEL, editing::KIND));
     options.chain(size).max().unwrap_or((LEVEL, table::NAMED[0].kind))
 }
 

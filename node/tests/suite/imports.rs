@@ -185,6 +185,23 @@ async fn an_inpainted_image_asks_for_its_mask_and_is_reproduced_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_inpainted_image_of_a_size_that_no_job_can_name_is_reproduced() {
+    let (cluster, folder) = (node(Setup::default()).await, tempfile::tempdir().unwrap());
+    let [input, first, second] = ["in", "1", "2"].map(|it| folder.path().join(format!("{it}.png")));
+    let left = |x, _| image::Rgb([u8::from(x < 20) * 255; 3]);
+    image::RgbImage::from_fn(70, 40, left).save(&input).unwrap();
+    let inputs = ["--image", text(&input), "--mask", text(&input)];
+    let (code, said) =
+        generate(&cluster, &[&["a fox", "--steps", "2"], &inputs[..]].concat(), &first);
+    assert_eq!(code, Some(0), "{said}");
+
+    let (code, said) =
+        generate(&cluster, &[&["--from", text(&first)], &inputs[..]].concat(), &second);
+    assert!(code == Some(0) && !said.contains("warning"), "{said}");
+    assert!(image::open(&first).unwrap() == image::open(&second).unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_negative_prompt_alone_gets_the_base_models_guidance() {
     let folder = tempfile::tempdir().unwrap();
     let model = copy_toy(folder.path(), "base");

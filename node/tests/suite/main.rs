@@ -27,6 +27,7 @@ mod expired_uploads;
 mod findings;
 mod hub;
 mod imports;
+mod inpainting;
 mod inventory;
 mod job_commands;
 mod keys;

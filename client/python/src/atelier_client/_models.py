@@ -259,7 +259,9 @@ class Options(TypedDict, total=False):
     denoise: float | None
     """Instead of `strength`, as in ComfyUI: all `steps` run, on this share of the schedule."""
     mask_mode: Literal["hard", "soft"] | None
-    """Whether grey is rounded or blends. By default soft if the mask has a gradient."""
+    """Whether grey is rounded or blends. By default a feather or a gradient blends."""
+    mask_channel: Literal["opacity", "transparency", "red", "green", "blue"] | None
+    """What selects in the mask; `transparency` is ComfyUI's and OpenAI's erased area."""
     mask_blur: int | None
     """In pixels, like `mask_padding` and the margins of outpainting."""
     mask_area: Literal["whole", "masked"] | None

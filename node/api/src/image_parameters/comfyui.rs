@@ -7,6 +7,7 @@
 //! A node that shapes the image is either understood or named in a warning.
 
 mod graph;
+mod mask;
 mod model;
 mod pass;
 mod path;
@@ -148,7 +149,10 @@ fn read_output<'a>(graph: &Graph<'a>, output: Node<'a>, own_size: Option<Size>) 
     let first_size = second.map_or(last_size, |second| first_size(first, second, last_size));
     let mut recipe = Recipe::default();
     write_prompts(&first.pass, &mut recipe);
-    write_first(first, first_size, &mut recipe);
+    // ComfyUI crops such an input to whole latents. Left open, the size is the input's own.
+    let inpaints_unscaled = first.input.mask_channel.is_some() && first.input.scale == Some(1.0);
+    let is_open = inpaints_unscaled && second.is_none();
+    write_first(first, first_size.filter(|_| !is_open), &mut recipe);
     if let Some(second) = second {
         write_second(&path, first, second, last_size, &mut recipe);
     }
@@ -226,6 +230,8 @@ fn write_first(stage: &Stage<'_>, size: Option<Size>, recipe: &mut Recipe) {
         recipe.warn_of(&input.upscalers, messages::import_upscaler_replaced);
         recipe.warnings.extend(input.is_latent_scaled.then(messages::import_latent_pass));
     }
+    let of_control = pass.model.control.as_ref().and_then(|it| it.mask_channel.as_ref());
+    recipe.set("Mask channel", input.mask_channel.as_ref().or(of_control));
     recipe.set("Shift", Some(pass.model.shift));
     recipe.set("RNG", Some("CPU"));
     if let Some(control) = &pass.model.control {

@@ -60,9 +60,14 @@ pub(super) fn of(
 impl Builder<'_> {
     /// Reads the size, the steps and the seed, and returns whether there is a seed.
     fn read_basics(&mut self, own_size: Option<Size>) -> bool {
-        let own_size = own_size.filter(|_| !self.pairs.has_upscale());
+        let follows_input = self.pairs.get("Mask channel").is_some();
+        let own_size = own_size.filter(|_| !self.pairs.has_upscale() && !follows_input);
         if let Some(size) = self.pairs.get("Size").and_then(parse_size).or(own_size) {
-            (self.image.width, self.image.height) = self.fitted(size);
+            // An inpainted image gets a size that no job can name by leaving it open.
+            let has_own_size = self.pairs.get("Mask mode").is_some() && fitted(size).0 != size;
+            if !has_own_size {
+                (self.image.width, self.image.height) = self.fitted(size);
+            }
         }
         self.image.steps = self.steps("Steps");
         let seed = self.pairs.get("Seed").filter(|seed| *seed != "-1");

@@ -1,10 +1,11 @@
-//! The sizes of a job whose input image keeps its own: "only masked" and outpainting.
+//! The sizes of a job whose input image keeps its own: "only masked", outpainting, and
+//! inpainting without a size.
 //!
 //! The job holds the whole image. Its width and height are what the model sees, and its result has
 //! the size of the image with its margins.
 
 use super::fit::{Fitted, Size, output_size, text};
-use super::{Unreadable, WHOLE_BYTES_MAX};
+use super::{MaskRules, Unreadable, WHOLE_BYTES_MAX};
 use crate::messages::{Message, errors, warnings};
 use crate::warning;
 use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN};
@@ -19,11 +20,17 @@ const RESULT_PIXELS_MAX: u64 = 4 * WHOLE_PIXELS_MAX;
 const INPUT_BYTES_MAX: usize = WHOLE_BYTES_MAX + 4_000_000;
 
 /// Returns an input image and its mask as RGB PNGs of the image's own size.
-pub(super) fn whole(mut image: Bytes, mask: Option<Bytes>) -> Result<Fitted, Unreadable> {
+pub(super) fn whole(
+    mut image: Bytes,
+    mask: Option<Bytes>,
+    rules: &MaskRules,
+) -> Result<Fitted, Unreadable> {
     // A workflow's inputs and a worker's results are stored as they came.
     if !imaging::is_plain(&image) {
         image = imaging::normalize_whole(&image, WHOLE_BYTES_MAX, None)?;
     }
+    let mask =
+        mask.map(|file| imaging::decode_whole(&file).map(|it| rules.read(&it))).transpose()?;
     let (header, decoded) = (imaging::header(&image)?, imaging::decode_whole(&image)?);
     let size = (decoded.width(), decoded.height());
     let mut fitted = Fitted::new(size, image);
@@ -34,17 +41,16 @@ pub(super) fn whole(mut image: Bytes, mask: Option<Bytes>) -> Result<Fitted, Unr
         fitted.warnings.push(warning("image", warnings::input_image_reduced(text(size))));
     }
     if !header.is_rgb || size != header.size {
-        fitted.image = imaging::to_png(&imaging::flatten(&decoded));
+        fitted.image = imaging::to_png(&fitted.flatten(&decoded, mask.as_ref(), rules));
     }
     drop(decoded);
     if let Some(mask) = mask {
-        let mask = imaging::mask(&imaging::decode_whole(&mask)?);
-        fitted.add_mask(mask, size);
+        fitted.add_mask(mask, size, rules);
     }
     Ok(fitted)
 }
 
-/// Sets the size of the results, and the sides that an outpainting request leaves open.
+/// Sets the size of the results, and the sides that a request leaves open.
 ///
 /// # Errors
 /// If the input or the results would be too large.
@@ -70,8 +76,10 @@ pub(super) fn set_sizes(job: &mut wire::TextToImage, input: &Fitted) -> Result<(
             asked => output_size(asked, size),
         };
     }
-    let editing = job.editing.get_or_insert_default();
-    (editing.result_width, editing.result_height) = size;
+    if editing::keeps_size(job) || size != (job.width, job.height) {
+        let editing = job.editing.get_or_insert_default();
+        (editing.result_width, editing.result_height) = size;
+    }
     Ok(())
 }
 

@@ -1,18 +1,17 @@
 //! Fits a job's input image, mask and control image to its output size, and reports what that changes.
 
-use super::{Inputs, Unreadable, Uploader, canvas, notices};
+use super::{Inputs, MaskRules, Unreadable, Uploader, canvas, notices};
 use crate::error::not_fetched;
 use crate::messages::{errors, warnings};
 use crate::replica::level_needed;
 use crate::{RequestContext, convert, warning};
 use atelier_artifacts::{ARTIFACT_BYTES_MAX, FetchError};
 use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MIN, SIDE_MULTIPLE};
-use atelier_imaging::{self as imaging, Crop, Greys};
-use atelier_prompt::options::editing;
+use atelier_imaging::{self as imaging, Crop};
+use atelier_prompt::options::editing::{self, SOFT};
 use atelier_proto::client::v1 as wire;
 use atelier_state::features;
 use bytes::Bytes;
-use image::GrayImage;
 use tonic::{Code, Status};
 
 /// Width and height.
@@ -23,35 +22,19 @@ pub(super) struct Fitted {
     pub(super) size: Size,
     pub(super) image: Bytes,
     pub(super) mask: Option<Bytes>,
-    pub(super) greys: Greys,
+    pub(super) is_soft: bool,
     pub(super) warnings: Vec<wire::Warning>,
 }
 
 impl Fitted {
     pub(super) fn new(size: Size, image: Bytes) -> Fitted {
-        Fitted { size, image, mask: None, greys: Greys::None, warnings: Vec::new() }
-    }
-
-    /// Fits the mask of an image whose size was `own`.
-    pub(super) fn add_mask(&mut self, mask: GrayImage, own: Size) {
-        if shape_difference(own, mask.dimensions()) > f64::from(SIDE_MULTIPLE / 2) {
-            let message = warnings::mask_stretched(text(mask.dimensions()), text(own));
-            self.warnings.push(warning("mask", message));
-        }
-        let is_fitted = own == self.size && own == mask.dimensions();
-        let mask = if is_fitted { mask } else { imaging::cover_mask(&mask, own, self.size) };
-        self.greys = imaging::greys(&mask);
-        if imaging::selects_nothing(&mask) {
-            self.warnings.push(warning("mask", warnings::mask_empty()));
-        }
-        self.mask = Some(imaging::mask_to_png(&mask));
+        Fitted { size, image, mask: None, is_soft: false, warnings: Vec::new() }
     }
 }
 
 impl Inputs {
     /// Replaces a request's input image and mask by RGB PNGs of the output size, and fills in the
-    /// sides that the request leaves open. Every API's images pass through here. A mask with a
-    /// gradient becomes a soft one if the request leaves that open and `may_soften`.
+    /// sides that the request leaves open. Every API's images pass through here.
     ///
     /// # Errors
     /// FAILED_PRECONDITION in a cluster that is not upgraded yet, NOT_FOUND for an unknown digest.
@@ -60,7 +43,7 @@ impl Inputs {
         context: &RequestContext,
         uploader: &Uploader,
         asked: &mut wire::TextToImage,
-        may_soften: bool,
+        rules: MaskRules,
     ) -> Result<Vec<wire::Warning>, Status> {
         if asked.guidance.is_none() && asked.source.is_none() {
             return Ok(Vec::new());
@@ -74,43 +57,49 @@ impl Inputs {
             0 if asked.source.is_some() => self.models.model_defaults().await.steps,
             steps => steps,
         };
-        let (mut found, greys) = self.fit_source(context, uploader, asked).await?;
-        notices::decide_mask_mode(asked, greys, may_soften, &mut found);
+        let mut found = self.fit_source(context, uploader, asked, rules).await?;
         found.extend(notices::of_strength(asked, steps));
         Ok(found)
     }
 
-    /// The part of [`Inputs::fit`] that holds for any model. Also classifies the mask.
+    /// The part of [`Inputs::fit`] that holds for any model.
     pub(crate) async fn fit_source(
         &self,
         context: &RequestContext,
         uploader: &Uploader,
         asked: &mut wire::TextToImage,
-    ) -> Result<(Vec<wire::Warning>, Greys), Status> {
-        let Some(mut source) = asked.source.clone() else { return Ok((Vec::new(), Greys::None)) };
+        rules: MaskRules,
+    ) -> Result<Vec<wire::Warning>, Status> {
+        let Some(mut source) = asked.source.clone() else { return Ok(Vec::new()) };
         let _turn = self.requests.turn().await?;
         let image = self.fetch_input(context, "source.image", &source.image).await?;
         let mask = match source.mask.as_str() {
             "" => None,
             mask => Some(self.fetch_input(context, "source.mask", mask).await?),
         };
-        let fitted = if editing::keeps_size(asked) {
-            let fitted = self.requests.beside(move || canvas::whole(image, mask)).await?;
+
+        let size = (asked.width, asked.height);
+        let follows_input = mask.is_some() && size == (0, 0) && rules.may_keep_size;
+        let fitted = if follows_input || editing::keeps_size(asked) {
+            let fitted = self.requests.beside(move || canvas::whole(image, mask, &rules)).await?;
             canvas::set_sizes(asked, &fitted).map_err(|it| it.status(Code::InvalidArgument))?;
             fitted
         } else {
-            let size = (asked.width, asked.height);
-            let fitted = self.requests.beside(move || fitted(image, mask, size)).await?;
+            let fitted = self.requests.beside(move || fitted(image, mask, size, &rules)).await?;
             (asked.width, asked.height) = fitted.size;
             fitted
         };
+        if fitted.is_soft {
+            SOFT.clone_into(&mut asked.editing.get_or_insert_default().mask_mode);
+        }
+
         // Storing an unchanged image again keeps it from being collected before the log names it.
         source.image = self.keep(uploader, fitted.image).await?.digest;
         if let Some(mask) = fitted.mask {
             source.mask = self.keep(uploader, mask).await?.digest;
         }
         asked.source = Some(source);
-        Ok((fitted.warnings, fitted.greys))
+        Ok(fitted.warnings)
     }
 
     /// Does the same for the control image, after the input image has decided the size.
@@ -161,12 +150,17 @@ fn fitted_control(mut image: Bytes, is_map: bool, asked: Size) -> Result<Fitted,
     if decoded.color().has_alpha() {
         image = imaging::to_png(&opaque);
     }
-    let mut fitted = fitted(image, None, asked)?;
+    let mut fitted = fitted(image, None, asked, &MaskRules::default())?;
     fitted.warnings.extend(notices::of_control_image(&opaque));
     Ok(fitted)
 }
 
-fn fitted(mut image: Bytes, mask: Option<Bytes>, asked: Size) -> Result<Fitted, Unreadable> {
+fn fitted(
+    mut image: Bytes,
+    mask: Option<Bytes>,
+    asked: Size,
+    rules: &MaskRules,
+) -> Result<Fitted, Unreadable> {
     // A workflow's inputs and a worker's results are stored as they came.
     if !imaging::is_plain(&image) {
         image = imaging::normalize(&image, ARTIFACT_BYTES_MAX, None)?;
@@ -188,20 +182,29 @@ fn fitted(mut image: Bytes, mask: Option<Bytes>, asked: Size) -> Result<Fitted, 
         let message = warnings::image_cropped(text(own), text(size), percent);
         fitted.warnings.push(warning("image", message));
     }
+    if mask.is_some() && asked == (0, 0) && own != size {
+        fitted
+            .warnings
+            .push(warning("image", warnings::input_image_resized(text(own), text(size))));
+    }
+
+    let mask = mask.map(|file| imaging::decode(&file).map(|it| rules.read(&it))).transpose()?;
     // Also if it fits, so that no engine is the first to decode it.
-    let opaque = super::read(&fitted.image)?;
+    let decoded = imaging::decode(&fitted.image)?;
+    let opaque = fitted.flatten(&decoded, mask.as_ref(), rules);
+    drop(decoded);
     if own != size || !header.is_rgb {
         fitted.image = imaging::to_png(&imaging::cover(&opaque, size));
     }
     drop(opaque);
     if let Some(mask) = mask {
-        fitted.add_mask(imaging::mask(&imaging::decode(&mask)?), own);
+        fitted.add_mask(mask, own, rules);
     }
     Ok(fitted)
 }
 
 /// Returns the fewest pixels by which a side of `size` must change to have the shape of `own`.
-fn shape_difference(own: Size, size: Size) -> f64 {
+pub(super) fn shape_difference(own: Size, size: Size) -> f64 {
     let ratio = f64::from(own.0) / f64::from(own.1);
     let (width, height) = (f64::from(size.0), f64::from(size.1));
     (height * ratio - width).abs().min((width / ratio - height).abs())
@@ -253,7 +256,8 @@ mod tests {
     fn only_a_plain_and_intact_png_reaches_an_engine_unchanged() {
         let image = image::RgbImage::from_fn(64, 64, |x, y| image::Rgb([x as u8, y as u8, 0]));
         let png = imaging::to_png(&image);
-        let fit = |file: &Bytes| fitted(file.clone(), None, (64, 64)).map(|it| it.image);
+        let rules = MaskRules::default();
+        let fit = |file: &Bytes| fitted(file.clone(), None, (64, 64), &rules).map(|it| it.image);
         let upload = imaging::normalize(&png, usize::MAX, Some("ada")).expect("an image");
         assert_eq!([fit(&png), fit(&upload)], [Ok(png.clone()), Ok(upload)]);
 

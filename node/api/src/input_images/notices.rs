@@ -1,33 +1,13 @@
-//! Notices input images, masks and strengths that would not have the effect that their user expects.
+//! Notices control images and strengths that would not have the effect that their user expects.
 
 use crate::messages::warnings;
 use crate::warning;
 use atelier_engine::text_to_image::STRENGTH_MIN;
-use atelier_imaging::{self as imaging, Contrast, Greys};
-use atelier_prompt::options::editing::{self, SOFT};
+use atelier_imaging::{self as imaging, Contrast};
+use atelier_prompt::options::editing;
 use atelier_prompt::options::skips_first_pass;
 use atelier_proto::client::v1 as wire;
 use image::RgbImage;
-
-/// Makes a mask with a gradient a soft one if the request leaves that open, or reports its rounding.
-pub(super) fn decide_mask_mode(
-    job: &mut wire::TextToImage,
-    greys: Greys,
-    may_soften: bool,
-    found: &mut Vec<wire::Warning>,
-) {
-    let is_open = job.editing.as_ref().is_none_or(|editing| editing.mask_mode.is_empty());
-    if is_open && greys == Greys::Gradient && may_soften && job.upscale.is_none() {
-        SOFT.clone_into(&mut job.editing.get_or_insert_default().mask_mode);
-    } else if is_open && greys != Greys::None {
-        found.push(warning("mask", warnings::mask_rounded()));
-    }
-    if greys != Greys::None && job.editing.as_ref().is_some_and(|it| it.mask_mode == SOFT) {
-        // Dark grey selects nothing only where it is rounded.
-        let empty = warning("mask", warnings::mask_empty());
-        found.retain(|warning| *warning != empty);
-    }
-}
 
 /// Reports a strength that changes more than it says, or that leaves nothing of the input image.
 pub(super) fn of_strength(job: &wire::TextToImage, steps: u32) -> Option<wire::Warning> {
@@ -86,20 +66,5 @@ mod tests {
         assert_eq!([told(1.0, 0.0, ""), told(0.9, 0.0, "")], [advice(0.87), advice(0.87)]);
         assert_eq!([told(0.0, 0.9, ""), told(0.0, 0.88, "")], [advice(0.88), None]);
         assert_eq!([told(0.875, 0.0, ""), told(1.0, 0.0, "mask")], [None, None]);
-    }
-
-    #[test]
-    fn a_gradient_is_soft_where_that_is_possible_and_other_grey_is_reported() {
-        let decided = |greys, may_soften| {
-            let (mut job, mut found) = (job(0.0, 0.0, "mask"), Vec::new());
-            decide_mask_mode(&mut job, greys, may_soften, &mut found);
-            (editing::blends(&job), found.len())
-        };
-        assert_eq!(decided(Greys::Gradient, true), (true, 0));
-        assert_eq!(decided(Greys::Gradient, false), (false, 1));
-        assert_eq!(
-            [decided(Greys::Flat, true), decided(Greys::None, true)],
-            [(false, 1), (false, 0)]
-        );
     }
 }

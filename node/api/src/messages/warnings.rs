@@ -27,6 +27,22 @@ crate::message_catalog! {
     pub(crate) input_image_reduced(size) =
         "the input image was scaled down to {size} when it was uploaded, and the result is based \
          on that; crop it to at most 26 megapixels and 48 MB as a PNG";
+    pub(crate) input_image_resized(from, to) =
+        "the input image of {from} was scaled to {to}, which also changes the pixels outside the \
+         mask; only the built-in model keeps any size, without an upscale and from feature level 26";
+    pub(crate) transparency_dropped() =
+        "the input image's transparent areas became white, because results are opaque; put the \
+         image on the background that you want, or cut the result out again";
+    pub(crate) mask_may_be_inverted() =
+        "the mask's opaque area was regenerated, but it looks like an image with an erased hole; \
+         to regenerate the hole, invert the mask or set mask_channel to transparency, or to \
+         opacity to accept this";
+    pub(crate) mask_has_colors() =
+        "the mask has colours and no black background, and its light areas were regenerated; \
+         paint the area white on black";
+    pub(crate) mask_without_alpha() =
+        "the mask has no transparency, so its light areas were regenerated instead; erase the \
+         area, or choose another mask_channel";
     pub(crate) mask_rounded() =
         "the mask's grey areas were rounded to black and white; set mask_mode to soft to blend \
          them, or to hard to accept this";

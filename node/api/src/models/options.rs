@@ -5,7 +5,7 @@ use crate::messages::{describe_option, errors, warning, warnings};
 use crate::replica::level_needed;
 use crate::resolver::interpret::file_stem;
 use crate::{GenerateRequest, Interface};
-use atelier_engine::text_to_image::SIDE_MULTIPLE;
+use atelier_engine::text_to_image::{JobSpec, SIDE_MULTIPLE};
 use atelier_prompt::options::{self, NOISES, OptionError, editing};
 use atelier_proto::client::v1 as wire;
 use atelier_state::{State, features};
@@ -24,6 +24,17 @@ impl Models {
         let first = state.key_owner(tenant, key).and_then(|id| state.job(id));
         state.features() >= features::FRAMING
             && first.is_none_or(|job| &*job.submit.kind == editing::KIND)
+    }
+
+    /// Whether a webui request with this idempotency key may blend by its mask's grey levels. A
+    /// retry follows its job.
+    pub fn takes_soft_mask(&self, tenant: &str, key: &str) -> bool {
+        let state = self.replica.state();
+        let Some(first) = state.key_owner(tenant, key).and_then(|id| state.job(id)) else {
+            return state.features() >= features::RESILIENCE;
+        };
+        let spec = JobSpec::decode(&first.submit.kind, &first.submit.parameters);
+        spec.is_ok_and(|spec| editing::blends(&spec))
     }
 
     /// Returns the noise of a request that names none.

@@ -7,7 +7,7 @@ use super::{Resolver, retry};
 use crate::RequestContext;
 use crate::convert::{self, Invalid, NewJob};
 use crate::error::refused_by_pool;
-use crate::input_images::Uploader;
+use crate::input_images::{MaskRules, Uploader};
 use crate::messages::{Message, errors, warning, warnings};
 use crate::{GenerateRequest, Interface};
 use atelier_engine::text_to_image::{GUIDANCE_MAX, PROMPT_BYTES_MAX, input_images, pictures_of};
@@ -79,7 +79,8 @@ impl Resolver {
 
         let uploader = Uploader { tenant: job.tenant.clone(), accepted };
         let inputs = input_images(&image);
-        job.warnings.extend(self.inputs.fit_source(context, &uploader, &mut image).await?.0);
+        let rules = MaskRules::of_pool().with_request(&mut image, request.interface);
+        job.warnings.extend(self.inputs.fit_source(context, &uploader, &mut image, rules).await?);
         self.inputs.renew_uploads(&uploader, inputs, &image).await;
 
         let pool = std::mem::take(&mut job.model_version);
@@ -106,6 +107,7 @@ fn faults(request: &GenerateRequest) -> Vec<Message> {
         ("controlnet", image.control.is_some()),
         ("upscale", image.upscale.is_some()),
         ("denoise", editing::denoise(image).is_some()),
+        ("mask_channel", image.editing.as_ref().is_some_and(|it| !it.mask_channel.is_empty())),
         ("mask_mode, mask_blur, mask_area or outpainting", editing::blends(image)),
     ];
     let unsupported = unsupported.into_iter().filter(|(_, is_set)| *is_set);

@@ -88,7 +88,7 @@ impl Edit {
         Edit { image, mask, strength, is_dall_e_2, control_image: None }
     }
 
-    /// Turns OpenAI's mask, whose transparent area is regenerated, into the cluster's.
+    /// Returns the images. The cluster regenerates the transparent area of this API's masks.
     ///
     /// # Errors
     /// For an unreadable file, and for a mask without transparency.
@@ -97,18 +97,23 @@ impl Edit {
         http: &HttpState,
         job: &wire::TextToImage,
     ) -> Result<Given, Problem> {
-        let hole = |file: &[u8]| {
-            let mask = imaging::mask_of_transparency(&imaging::decode(file)?)?;
-            Ok(Picture::Sent(imaging::mask_to_png(&mask)))
+        let names_channel = job.editing.as_ref().is_some_and(|it| !it.mask_channel.is_empty());
+        let check = move |file: &[u8]| match names_channel {
+            true => Ok(()),
+            false => imaging::mask_of_transparency(&imaging::decode(file)?).map(drop),
         };
         let mask = match (self.mask, &self.image) {
-            (Some(mask), _) => Some(http.converted("mask", mask, hole).await?),
+            (Some(mask), _) => {
+                http.converted("mask", mask.clone(), check).await?;
+                Some(Picture::Sent(mask))
+            }
             (None, Some(image)) if self.is_dall_e_2 => {
-                let hole_if_any = move |file: &[u8]| match hole(file) {
-                    Err(Error::NoTransparency) => Ok(None),
-                    mask => mask.map(Some),
+                let has_hole = move |file: &[u8]| match check(file) {
+                    Err(Error::NoTransparency) => Ok(false),
+                    checked => checked.map(|()| true),
                 };
-                http.converted("image", image.clone(), hole_if_any).await?
+                let has_hole = http.converted("image", image.clone(), has_hole).await?;
+                has_hole.then(|| Picture::Sent(image.clone()))
             }
             (None, _) => None,
         };

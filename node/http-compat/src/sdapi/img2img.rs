@@ -11,12 +11,13 @@ use crate::request::{HttpRequest, SMALL_BYTES};
 use crate::schema::{Schema, array, at_least, boolean, object, range, string};
 use crate::source::{self, Given, Picture};
 use crate::{HttpState, messages};
-use atelier_api::input_images::Unreadable;
+use atelier_api::input_images::{Unreadable, mask_warning, transparency_warning};
 use atelier_api::warning;
 use atelier_engine::text_to_image::SIDE_MAX;
 use atelier_imaging::label::carry;
 use atelier_imaging::webui::{Finish, Frame, Inpainting, Input, Resize, Selection, Size};
-use atelier_imaging::{self as imaging, to_png};
+use atelier_imaging::{self as imaging, Mask, to_png};
+use atelier_prompt::options::editing::SOFT;
 use atelier_proto::client::v1 as wire;
 use axum::extract::Request;
 use axum::response::Response;
@@ -34,6 +35,8 @@ struct Options {
     strength: f64,
     resize: Resize,
     inpainting: Inpainting,
+    /// Whether a feather or a gradient in the mask blends.
+    may_soften: bool,
 }
 
 /// What the input image has become.
@@ -41,7 +44,7 @@ enum Plan {
     /// Nothing is to be generated; this PNG is the result.
     Unchanged(Bytes),
     /// The PNGs of a job.
-    Generate { image: Bytes, mask: Option<Bytes>, finish: Finish },
+    Generate { image: Bytes, mask: Option<Bytes>, is_soft: bool, finish: Finish },
 }
 
 pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Response, Problem> {
@@ -54,7 +57,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     let image = init_image(&mut fields, &mut warnings)?;
     let mask = source::picture(&mut fields, "mask");
     reused.has_mask = mask.is_some();
-    let options = Options::read(&mut fields, mask.is_some(), &mut warnings);
+    let mut options = Options::read(&mut fields, mask.is_some(), &mut warnings);
     reused.inpainting = options.describe_inpainting();
     let units = controlnet::take_units(&mut fields, &mut warnings);
     let unit = controlnet::only(&mut fields, units);
@@ -66,6 +69,8 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     }
     warnings.extend(reused.parameters.compare_unit(unit.as_ref().map(|it| &it.control)));
     let side_multiple = name.side_multiple(http, &call).await?;
+    let key = name.clone().key(http, &call).await?;
+    options.may_soften = http.gateway.models.takes_soft_mask(call.tenant(), &key);
     let mut params = Params::read(http, &reused, &mut fields, side_multiple);
     params.end(fields)?;
     let image = bytes_of(http, &call, image).await?.unwrap_or_default();
@@ -77,7 +82,13 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     params.set_size(frame);
     params.order.job.warnings.extend(warnings);
     let (image, mask, finish) = match plan {
-        Plan::Generate { image, mask, finish } => (image, mask, finish),
+        Plan::Generate { image, mask, is_soft, finish } => {
+            // The job's own mask has no grey. This records the blend for its retries.
+            if is_soft {
+                SOFT.clone_into(&mut params.order.image.editing.get_or_insert_default().mask_mode);
+            }
+            (image, mask, finish)
+        }
         Plan::Unchanged(png) => {
             call.taken = None;
             let output = Output::unchanged(http, &call, &params, png).await?;
@@ -181,7 +192,12 @@ impl Options {
             _ => Resize::Stretch,
         };
         if !has_mask {
-            return Options { strength, resize, inpainting: Inpainting::default() };
+            return Options {
+                strength,
+                resize,
+                inpainting: Inpainting::default(),
+                may_soften: false,
+            };
         }
         let fill = up_to(fields, "inpainting_fill", 3).unwrap_or(0);
         // At full strength the area starts as pure noise, whatever it contained.
@@ -198,7 +214,7 @@ impl Options {
             fill: fill != 1,
             only_masked: flag(fields, "inpaint_full_res", true).then_some(padding),
         };
-        Options { strength, resize, inpainting }
+        Options { strength, resize, inpainting, may_soften: false }
     }
 
     /// Lists what is done to the mask and its area outside the job; empty if nothing is.
@@ -222,24 +238,35 @@ impl Options {
         side_multiple: u32,
         warnings: &mut Vec<wire::Warning>,
     ) -> Result<(Frame, Plan), Problem> {
-        let Input { image, is_profile_ignored, is_scaled_down } =
-            Input::read(file).map_err(|error| unreadable("init_images", error))?;
+        let is_whole = mask.is_some() && size == (0, 0);
+        let decode = if is_whole { imaging::decode_whole } else { imaging::decode };
+        let mask = mask.map(|file| decode(&file).map(|mask| Mask::read(&mask, "")));
+        let mask = mask.transpose().map_err(|error| unreadable("mask", error))?;
+        warnings.extend(mask.as_ref().and_then(mask_warning));
+        let is_soft = self.may_soften && mask.as_ref().is_some_and(Mask::blends);
+        let mask = mask.map(|mask| mask.into_levels(is_soft));
+
+        let replaced = mask.as_ref().filter(|_| !self.inpainting.invert);
+        let (Input { image, is_profile_ignored, is_scaled_down }, loses_transparency) =
+            Input::read_with_mask(file, replaced, is_whole)
+                .map_err(|error| unreadable("init_images", error))?;
         if is_profile_ignored {
             warnings.push(warning("init_images", messages::init_image_profile_ignored()));
         }
+        warnings.extend(loses_transparency.then(|| transparency_warning("init_images")));
+
         let own = image.dimensions();
         let frame = frame(completed(size, own), side_multiple);
-        let mask = mask.map(|mask| imaging::decode(&mask).map(|mask| imaging::mask(&mask)));
-        let mask = mask.transpose().map_err(|error| unreadable("mask", error))?;
         let only_masked = self.inpainting.only_masked.is_some();
-        let selection = match mask.map(|mask| Selection::new(mask, own, self.inpainting)) {
+        let select = |mask| Selection::with_mode(mask, own, self.inpainting, is_soft);
+        let selection = match mask.map(select) {
             Some(None) if only_masked => {
                 warnings.push(warning("mask", messages::empty_mask_ignored()));
                 None
             }
             selection => selection,
         };
-        let keeps_size = only_masked && selection.is_some();
+        let keeps_size = (only_masked || is_whole) && selection.is_some();
         if keeps_size && is_scaled_down {
             warnings.push(warning("init_images", messages::init_image_scaled_down(own.0, own.1)));
         }
@@ -252,14 +279,16 @@ impl Options {
         }
         let prepared = match selection {
             None => Some(frame.prepare(&image, self.resize)),
-            Some(selection) => selection.and_then(|it| frame.inpaint(&image, self.resize, it)),
+            Some(selection) => selection
+                .and_then(|it| frame.inpaint(&image, self.resize, it.keeping_size(is_whole))),
         };
         let Some(prepared) = prepared else {
             warnings.push(warning("mask", messages::empty_mask_changes_nothing()));
             return Ok((frame, unchanged()));
         };
         let (image, mask) = (to_png(&prepared.image), prepared.mask.as_ref().map(to_png));
-        Ok((frame, Plan::Generate { image, mask, finish: prepared.finish }))
+        let is_soft = is_soft && mask.is_some();
+        Ok((frame, Plan::Generate { image, mask, is_soft, finish: prepared.finish }))
     }
 }
 

@@ -122,7 +122,7 @@ impl Reused {
     pub(super) fn report(&self, http: &HttpState, request: &mut GenerateRequest) {
         let mut applied = NAMES.map(|(_, name)| name).to_vec();
         applied.extend(self.set_denoise(&mut wire::TextToImage::default()).then_some(DENOISE));
-        let repeats_mask = self.has_mask && self.parameters.get(MASK_MODE) == Some("Hard");
+        let repeats_mask = self.has_mask && self.parameters.get(MASK_MODE).is_some();
         applied.extend(repeats_mask.then_some(MASK_MODE));
         let repeats_options = self.parameters.get(INPAINTING) == Some(&self.inpainting);
         applied.extend(repeats_options.then_some(INPAINTING));

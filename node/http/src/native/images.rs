@@ -42,7 +42,8 @@ pub(super) fn routes() -> Vec<Route> {
             .named("downloadImage", "Downloads an image with its parameters, or a workflow's file")
             .allows_stale(),
         download(get("/api/v1/artifacts/{digest}", bytes))
-            .named("downloadArtifact", "Downloads a file as it is stored; supports Range"),
+            .named("downloadArtifact", "Downloads a file as it is stored; supports Range")
+            .query("as", choice(&["mask"]).about("Returns what the image selects, in white")),
         post("/api/v1/artifacts", put)
             .named("uploadImage", "Uploads an input image: raw PNG, JPEG or WebP")
             .body_as(BYTES, binary)
@@ -103,7 +104,15 @@ async fn bytes(
     call: HttpRequest,
 ) -> Answer {
     http.take_room(&open, http.gateway.results.artifact_bytes(&digest).await).await?;
-    serve_file(&http, &call, &query, &digest).await
+    if query.get("as").is_none() {
+        return serve_file(&http, &call, &query, &digest).await;
+    }
+    if ["format", "quality", "thumbnail"].into_iter().any(|name| query.get(name).is_some()) {
+        return Err(invalid("as", "a mask is a PNG; leave out format, quality and thumbnail"));
+    }
+    let bytes = http.picture(&call, &digest).await?;
+    let convert = async { Ok(http.gateway.inputs.as_mask(bytes).await?) };
+    serve_converted(&call, format!("{digest}-mask"), "image/png", convert).await
 }
 
 /// Serves a file as it is stored, or the conversion of an image that the query asks for.

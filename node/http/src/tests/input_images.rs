@@ -63,9 +63,13 @@ async fn a_picture_is_kept_and_a_job_begins_from_it_at_the_size_that_is_drawn() 
     let body = json!({ "prompt": "a cat", "image": inline, "mask": mask, "strength": 0.25 });
     assert_eq!(door.post(JOBS, &body).await.status, StatusCode::ACCEPTED);
     let (asked, source) = door.source();
-    assert_eq!((asked.width, asked.height), (96, 64), "near its own size");
-    assert_eq!((door.size_of(&source.image).await, source.strength), ((96, 64), 0.25));
-    assert_eq!(door.size_of(&source.mask).await, (96, 64));
+    assert_eq!(asked.output_size(), Ok((100, 50)), "with a mask, its own size");
+    assert_eq!((door.size_of(&source.image).await, source.strength), ((100, 50), 0.25));
+    assert_eq!(door.size_of(&source.mask).await, (100, 50));
+
+    let body = json!({ "prompt": "a cat", "image": inline });
+    assert_eq!(door.post(JOBS, &body).await.status, StatusCode::ACCEPTED);
+    assert_eq!(door.source().0.output_size(), Ok((96, 64)), "without one, near its own size");
 }
 
 #[tokio::test]

@@ -2,6 +2,8 @@
 
 use super::input_images::{edit, put};
 use super::*;
+use atelier_prompt::options::editing::blends;
+use atelier_state::features;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use image::{ImageFormat, RgbImage, Rgba, RgbaImage};
@@ -14,6 +16,15 @@ const EDITS: &str = "/v1/images/edits";
 /// A PNG, 64 pixels high, whose first 32 columns have the colour `left`.
 fn png(width: u32, left: [u8; 4], right: [u8; 4]) -> Bytes {
     let image = RgbaImage::from_fn(width, 64, |x, _| Rgba(if x < 32 { left } else { right }));
+    let mut bytes = std::io::Cursor::new(Vec::new());
+    image.write_to(&mut bytes, ImageFormat::Png).expect("writes to memory");
+    bytes.into_inner().into()
+}
+
+/// A PNG, 64 pixels high, with a feather from column 32 to 64, and all selected right of it.
+fn feather(width: u32, pixel: fn(u8) -> [u8; 4]) -> Bytes {
+    let level = |x: u32| (x.saturating_sub(32) * 8).min(255) as u8;
+    let image = RgbaImage::from_fn(width, 64, |x, _| Rgba(pixel(level(x))));
     let mut bytes = std::io::Cursor::new(Vec::new());
     image.write_to(&mut bytes, ImageFormat::Png).expect("writes to memory");
     bytes.into_inner().into()
@@ -56,7 +67,7 @@ impl Door {
 #[tokio::test(start_paused = true)]
 async fn a_mask_means_the_same_in_base64_and_by_digest() {
     let door = door().risen();
-    let image = png(64, BLACK, CLEAR);
+    let image = png(64, CLEAR, BLACK);
     let brushes =
         [(WHITE, CLEAR), (BLACK, CLEAR), ([9, 9, 9, 90], CLEAR), ([255, 0, 0, 255], BLACK)];
     for (stroke, background) in brushes {
@@ -132,4 +143,82 @@ async fn a_json_edit_takes_data_urls_and_nothing_else() {
         assert!(error["message"].as_str().expect("present").contains(reason), "{error}");
     }
     assert_eq!(door.jobs(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_transparency_and_doubtful_masks_are_reported() {
+    let door = door().risen();
+    let (cut_out, opaque) = (png(64, CLEAR, BLACK), png(64, WHITE, BLACK));
+    let mask = |left, right| json!({ "mask": STANDARD.encode(png(64, left, right)) });
+    assert_eq!(door.warnings_for(&cut_out, json!({})).await, ["transparency_dropped"]);
+    assert_eq!(door.warnings_for(&cut_out, mask(BLACK, WHITE)).await, ["transparency_dropped"]);
+    assert_eq!(
+        door.warnings_for(&opaque, mask([255, 0, 0, 255], WHITE)).await,
+        ["mask_has_colors"]
+    );
+
+    let mut body = mask(WHITE, BLACK);
+    body["mask_channel"] = json!("transparency");
+    assert_eq!(door.warnings_for(&opaque, body).await, ["mask_without_alpha"]);
+    assert_eq!(door.inputs().await.1, Some(left_half()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_image_with_a_hole_is_its_own_mask_as_in_comfyui() {
+    let door = door().risen();
+    let holed = png(128, [9, 9, 9, 0], BLACK);
+    let mut body = json!({ "mask": STANDARD.encode(&holed) });
+    let told = door.warnings_for(&holed, body.clone()).await;
+    assert_eq!(told, ["transparency_dropped", "mask_may_be_inverted"]);
+
+    body["mask_channel"] = json!("transparency");
+    assert!(door.warnings_for(&holed, body).await.is_empty());
+    let (image, mask) = door.inputs().await;
+    let mask = mask.expect("a mask");
+    assert_eq!((image[(0, 0)].0, mask[(0, 0)].0, mask[(99, 0)].0), ([9; 3], [255; 3], [0; 3]));
+    assert_eq!(door.source().0.editing, None, "the job's mask is already read");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_painter_gets_a_file_as_a_job_reads_it() {
+    let door = door().risen();
+    let upload = door.send(put(&png(64, [9, 9, 9, 90], CLEAR))).await.json();
+    let path = format!("/api/v1/artifacts/{}?as=mask", upload["digest"].as_str().expect("text"));
+    assert_eq!(atelier_api::input_images::read(&door.get(&path).await.body), Ok(left_half()));
+    assert_eq!(door.get(&format!("{path}&thumbnail=16")).await.status, StatusCode::BAD_REQUEST);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_gets_its_job_after_the_upgrade_and_a_new_job_gets_the_new_reading() {
+    let layer = feather(2_100, |level| [255, 255, 255, level]);
+    let large = feather(500, |level| [level, level, level, 255]);
+    for (width, mask, mode) in
+        [(500, large, None), (2_100, layer.clone(), None), (2_100, layer, Some("soft"))]
+    {
+        let door = door();
+        let level = features::WEBHOOKS;
+        door.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level })]);
+        let image = STANDARD.encode(png(width, WHITE, BLACK));
+        let mut body = json!({ "prompt": "a cat", "image": image, "mask": STANDARD.encode(mask) });
+        if let Some(mode) = mode {
+            body["mask_mode"] = json!(mode);
+        }
+        let submit = async |door: &Door, key| {
+            let told = door.send(with(post("/api/v1/jobs", &body), "idempotency-key", key)).await;
+            assert!(told.status.is_success(), "{:?}", told.body);
+            told.json()["warnings"].to_string()
+        };
+
+        assert!(submit(&door, "old").await.contains("input_image_resized"));
+        let old = door.source().0;
+        assert_eq!((old.width % 16, blends(&old)), (0, mode.is_some()));
+
+        let door = door.risen();
+        for key in ["old", "new", "new"] {
+            submit(&door, key).await;
+        }
+        let new = door.source().0;
+        assert_eq!((door.jobs(), new.output_size(), blends(&new)), (2, Ok((width, 64)), true));
+        assert_eq!(door.inputs().await.1.expect("a mask")[(40, 0)].0, [64; 3]);
+    }
 }

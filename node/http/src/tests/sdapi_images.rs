@@ -260,3 +260,24 @@ async fn options_that_have_no_effect_are_reported() {
     let response = door().post("/sdapi/v1/options", &options).await.json();
     assert_eq!(warned(&response), ["CLIP_stop_at_last_layers"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_feather_blends_except_in_the_retry_of_an_older_job() {
+    let door = door();
+    let level = atelier_state::features::WEBHOOKS;
+    door.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level })]);
+    let ramp = RgbImage::from_fn(200, 96, |x, _| [(x * 8).min(255) as u8; 3].into());
+    let mask = STANDARD.encode(atelier_imaging::to_png(&ramp));
+    let body = inpainting(json!({ "mask": mask, "mask_blur": 0 }));
+    let edge = async |door: &Door, key| {
+        let response = door.generated(with(post(IMG2IMG, &body), "idempotency-key", key)).await;
+        images(&response)[0][(8, 9)].0
+    };
+    assert_eq!(edge(&door, "old").await, GREEN);
+
+    let door = door.risen();
+    for (key, colour) in [("old", GREEN), ("new", [64, 191, 0]), ("new", [64, 191, 0])] {
+        assert_eq!(edge(&door, key).await, colour, "{key}");
+    }
+    assert_eq!(door.jobs(), 2);
+}

@@ -4,11 +4,8 @@
 //! of it is scaled to the frame, generated, scaled back and blended in.
 
 use super::geometry::{Region, Resize, centred, resized};
-use super::{Finish, Frame, Overlay, Prepared, SELECTED_MIN, blur};
+use super::{Finish, Frame, Overlay, Prepared, blur, weight};
 use image::{GrayImage, Luma, RgbImage, imageops};
-
-/// Levels of a soft mask this near to black or white are compression noise.
-const NOISE_MAX: u8 = 7;
 
 /// How a mask is applied to an input image.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,13 +39,7 @@ impl Edit {
     fn weights(self, (width, height): (u32, u32), mask: Option<&GrayImage>) -> GrayImage {
         let [left, top, right, bottom] = self.margins;
         let mut inner = mask.cloned().unwrap_or_else(|| GrayImage::new(width, height));
-        for level in inner.iter_mut() {
-            *level = match (*level, self.is_soft) {
-                (..=NOISE_MAX, true) | (..SELECTED_MIN, false) => 0,
-                (level, true) if level < u8::MAX - NOISE_MAX => level,
-                _ => u8::MAX,
-            };
-        }
+        inner.iter_mut().for_each(|level| *level = weight(*level, self.is_soft));
         let mut weights =
             GrayImage::from_pixel(left + width + right, top + height + bottom, Luma([u8::MAX]));
         imageops::replace(&mut weights, &inner, left.into(), top.into());

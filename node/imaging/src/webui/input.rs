@@ -1,8 +1,8 @@
 //! Decodes the input image of a request.
 
-use crate::decode::{Decoded, decode_checked};
-use crate::{Error, flatten};
-use image::RgbImage;
+use crate::decode::{Decoded, WHOLE_PIXELS_MAX, decode_keeping};
+use crate::{Error, flatten, loses_transparency};
+use image::{GrayImage, RgbImage};
 
 /// An input image, and what was lost in decoding it.
 pub struct Input {
@@ -20,7 +20,22 @@ impl Input {
     /// # Errors
     /// As [`crate::decode`].
     pub fn read(bytes: &[u8]) -> Result<Input, Error> {
-        let Decoded { image, is_profile_ignored, is_scaled_down } = decode_checked(bytes)?;
-        Ok(Input { image: flatten(&image), is_profile_ignored, is_scaled_down })
+        Ok(Input::read_with_mask(bytes, None, false)?.0)
+    }
+
+    /// As [`Input::read`], or with `is_whole` as [`crate::decode_whole`]. Also returns whether
+    /// transparency outside the mask was lost.
+    ///
+    /// # Errors
+    /// As [`crate::decode`].
+    pub fn read_with_mask(
+        bytes: &[u8],
+        mask: Option<&GrayImage>,
+        is_whole: bool,
+    ) -> Result<(Input, bool), Error> {
+        let Decoded { image, is_profile_ignored, is_scaled_down } =
+            decode_keeping(bytes, if is_whole { WHOLE_PIXELS_MAX } else { 0 })?;
+        let input = Input { image: flatten(&image), is_profile_ignored, is_scaled_down };
+        Ok((input, loses_transparency(&image, mask)))
     }
 }

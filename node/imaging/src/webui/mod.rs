@@ -20,14 +20,15 @@ pub use geometry::Resize;
 pub use image::RgbImage;
 pub use input::Input;
 
+use crate::mask::SELECTED_MIN;
 use geometry::{Region, centred, resized};
 use image::{GrayImage, Rgb, imageops};
 
 /// Width and height in pixels.
 pub type Size = (u32, u32);
 
-/// Mask values from this one up select a pixel.
-const SELECTED_MIN: u8 = 128;
+/// Levels of a soft mask this near to black or white are compression noise.
+const NOISE_MAX: u8 = 7;
 
 /// The size that a client requested, and the size of the job that generates it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +57,7 @@ pub struct Selection {
     weights: GrayImage,
     bounds: Region,
     options: Inpainting,
+    keeps_size: bool,
 }
 
 /// The inputs of a job, and what turns its images into the response.
@@ -84,15 +86,45 @@ struct Overlay {
 
 impl Selection {
     /// Reads the mask of an image of `size`. Returns `None` if it selects nothing.
-    pub fn new(mut mask: GrayImage, size: Size, options: Inpainting) -> Option<Selection> {
+    pub fn new(mask: GrayImage, size: Size, options: Inpainting) -> Option<Selection> {
+        Selection::with_mode(mask, size, options, false)
+    }
+
+    /// As [`Selection::new`]. The grey levels of a soft mask blend, instead of being rounded.
+    pub fn with_mode(
+        mut mask: GrayImage,
+        size: Size,
+        options: Inpainting,
+        is_soft: bool,
+    ) -> Option<Selection> {
         if options.only_masked.is_some() {
             mask = resized(&mask, size, Resize::Stretch);
         }
         for value in mask.iter_mut() {
-            *value = if (*value >= SELECTED_MIN) == options.invert { 0 } else { 255 };
+            *value = weight(if options.invert { u8::MAX - *value } else { *value }, is_soft);
         }
         blur::gaussian(&mut mask, options.blur);
-        Some(Selection { bounds: Region::around(&mask)?, weights: mask, options })
+        Some(Selection {
+            bounds: Region::around(&mask)?,
+            weights: mask,
+            options,
+            keeps_size: false,
+        })
+    }
+
+    /// Blends the result into the image at its own size, whatever the frame's.
+    #[must_use]
+    pub fn keeping_size(self, keeps_size: bool) -> Selection {
+        Selection { keeps_size, ..self }
+    }
+}
+
+/// Returns the share of the generated pixel at a level of a mask.
+fn weight(level: u8, is_soft: bool) -> u8 {
+    match (level, is_soft) {
+        (..=NOISE_MAX, true) | (..SELECTED_MIN, false) => 0,
+        (level, true) if level < u8::MAX - NOISE_MAX => level,
+        _ => u8::MAX,
     }
 }
 
@@ -110,7 +142,7 @@ impl Frame {
 
     /// Prepares inpainting. Returns `None` if resizing crops away all that is selected.
     pub fn inpaint(self, image: &RgbImage, mode: Resize, selection: Selection) -> Option<Prepared> {
-        let Selection { weights, bounds, options } = selection;
+        let Selection { weights, bounds, options, keeps_size } = selection;
         let (mut input, soft, overlay) = match options.only_masked {
             Some(padding) => {
                 let region = bounds.grown(padding, self.size, image.dimensions());
@@ -120,12 +152,15 @@ impl Frame {
                 (input, soft, Overlay { base: image.clone(), region, weights })
             }
             None => {
-                let (base, soft) = (self.resize(image, mode), resized(&weights, self.size, mode));
+                let (input, soft) = (self.resize(image, mode), resized(&weights, self.size, mode));
+                let (base, mut weights) = match keeps_size {
+                    true => (image.clone(), resized(&weights, image.dimensions(), Resize::Stretch)),
+                    false => (input.clone(), soft.clone()),
+                };
                 // Doubled, so that the painted area is replaced and the blend lies outside it.
-                let mut weights = soft.clone();
                 weights.iter_mut().for_each(|weight| *weight = weight.saturating_mul(2));
-                let region = Region { x: 0, y: 0, size: self.size };
-                (base.clone(), soft, Overlay { base, region, weights })
+                let region = Region { x: 0, y: 0, size: base.dimensions() };
+                (input, soft, Overlay { base, region, weights })
             }
         };
         Region::around(&soft)?;

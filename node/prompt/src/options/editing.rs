@@ -95,8 +95,10 @@ pub(super) fn normalize(image: &mut wire::TextToImage) -> Result<(), OptionError
     }
     let has_area = has_mask(image) || outpaints(image);
     let shapes_area = editing.mask_blur > 0 || !editing.mask_area.is_empty();
-    if (shapes_area && !has_area) || (!editing.mask_mode.is_empty() && !has_mask(image)) {
-        let advice = "mask_mode, mask_blur and mask_area need a mask; add one, or remove them";
+    let reads_mask = !editing.mask_mode.is_empty() || !editing.mask_channel.is_empty();
+    if (shapes_area && !has_area) || (reads_mask && !has_mask(image)) {
+        let advice = "mask_mode, mask_channel, mask_blur and mask_area need a mask; add one, \
+                      or remove them";
         return Err(OptionError::new("mask", "a mask", "none").advise(advice));
     }
     if editing.mask_padding > 0 && editing.mask_area.is_empty() {

@@ -44,6 +44,14 @@ pub const PREPROCESSORS: [Choice; 2] = [choice("none", "none", &[]), choice("can
 /// Whether the grey levels of a mask are rounded, or blend the new pixels with the old ones.
 pub(super) const MASK_MODES: [Choice; 2] =
     [choice("hard", "Hard", &[]), choice("soft", "Soft", &[])];
+/// What selects in a mask's file.
+pub(super) const MASK_CHANNELS: [Choice; 5] = [
+    choice("opacity", "Opacity", &[]),
+    choice("transparency", "Transparency", &[]),
+    choice("red", "Red", &[]),
+    choice("green", "Green", &[]),
+    choice("blue", "Blue", &[]),
+];
 /// The part of an input image that the model sees.
 pub(super) const MASK_AREAS: [Choice; 2] =
     [choice("whole", "Whole picture", &[]), choice("masked", "Only masked", &[])];

@@ -1,7 +1,7 @@
 //! The table of parameters. `docs/development.md` describes how to add a row.
 
 use super::editing::{KIND, LEVEL};
-use super::names::{MASK_AREAS, MASK_MODES};
+use super::names::{MASK_AREAS, MASK_CHANNELS, MASK_MODES};
 use super::parameter::Group::{Basic, ControlNet, InputImage, Sampling, Upscaling};
 use super::parameter::{Access, Field, Group, Parameter, Values};
 use super::{Choice, NOISES, PREPROCESSORS, SAMPLERS, SCHEDULERS};
@@ -127,9 +127,13 @@ pub(super) static NAMED: &[Parameter] = &[
         .infotext("Denoise")
         .since(LEVEL, KIND),
     choice(InputImage, "mask_mode", &MASK_MODES, |job| &mut editing(job).mask_mode)
-        .help("Whether grey is rounded or blends; by default soft if the mask has a gradient")
+        .help("Whether grey is rounded or blends; by default a feather or a gradient blends")
         .infotext("Mask mode")
         .since(LEVEL, KIND),
+    choice(InputImage, "mask_channel", &MASK_CHANNELS, |job| &mut editing(job).mask_channel)
+        .help("What selects in the mask's file; transparency is ComfyUI's and OpenAI's erased area")
+        .infotext("Mask channel")
+        .since(26, "text_to_image/v7"),
     integer(InputImage, "mask_blur", 0..=256, |job| &mut editing(job).mask_blur)
         .help("Pixels over which the regenerated area fades out")
         .or("0")

@@ -21,7 +21,7 @@ interface Layer {
   isStretched: boolean;
 }
 
-/** Reads a mask's file at a size. Throws if the file is not an image. */
+/** Reads a white-on-black mask at a size. Throws if the file is not an image. */
 export async function layerOf(file: Blob, { width, height }: { width: number; height: number }): Promise<Layer> {
   const { canvas, context } = canvasOf(width, height);
   const bitmap = await createImageBitmap(file);

@@ -16,6 +16,7 @@ import { fitted } from "./picture-file";
 import { paintMask, type Source, settled, source as current } from "./source";
 import { blurredWidth, outpaints } from "./source-options";
 import { parameter, rangeOf } from "./table";
+import { readMask } from "./uploads";
 
 /** The brush's size is in hundredths of the image's shorter side, before zooming. */
 const SIZE_DEFAULT = 15;
@@ -180,8 +181,9 @@ function WholeMask({ editor: { canvas, painting, save, act } }: { editor: Editor
   const input = useRef<HTMLInputElement>(null);
   const [note, setNote] = useState("");
   const load = async (file: File) => {
-    if (!canvas.current) return;
-    const layer = await layerOf(file, canvas.current).catch(() => null);
+    const size = canvas.current;
+    if (!size) return;
+    const layer = await readMask(file).then((mask) => layerOf(mask, size)).catch(() => null);
     if (!layer) return setNote(t.value.sourceUnreadable(file.name));
     setNote(layer.isStretched ? t.value.maskStretched(file.name) : "");
     act({ kind: "load", image: layer.canvas, isSoft: layer.isSoft });

@@ -62,23 +62,13 @@ export function toLevels(rgba: Uint8ClampedArray, isSoft: boolean): number {
 }
 
 /**
- * Makes the selected pixels of a mask's file opaque, by the node's rules: on a transparent layer the paint, and otherwise
- * what is light. Returns how much is selected, and whether there are greys.
+ * Turns the levels of a mask into opacity, and returns how much is selected and whether there are greys. The mask is
+ * white on black, as the node returns it: only the node decides what a file selects.
  */
 export function fromLevels(rgba: Uint8ClampedArray): { share: number; isSoft: boolean } {
-  const brightest = (at: number) => Math.max(rgba[at] ?? 0, rgba[at + 1] ?? 0, rgba[at + 2] ?? 0);
-  const mean = (at: number) => Math.floor(((rgba[at] ?? 0) + (rgba[at + 1] ?? 0) + (rgba[at + 2] ?? 0)) / 3);
-  let [isLayer, hasDark, alphaMax] = [false, false, 1];
-  for (let at = 0; at < rgba.length; at += 4) {
-    isLayer ||= (rgba[at + 3] ?? 0) < 128;
-    hasDark ||= brightest(at) < 128;
-    alphaMax = Math.max(alphaMax, rgba[at + 3] ?? 0);
-  }
-  const painted = (at: number) => (2 * (rgba[at + 3] ?? 0) >= alphaMax ? 255 : 0);
-  const levelAt = isLayer ? painted : hasDark ? brightest : mean;
   let [selected, isSoft] = [0, false];
   for (let at = 0; at < rgba.length; at += 4) {
-    const level = levelAt(at);
+    const level = rgba[at] ?? 0;
     rgba[at + 3] = level;
     selected += level;
     isSoft ||= level > 0 && level < 255;

@@ -4,6 +4,7 @@ import { model } from "../format";
 import type { Job, Order } from "../wire";
 import { advancedOf, advancedOfJob, type Advanced } from "./advanced";
 import { advancedPairs } from "./advanced-text";
+import { keepsSize } from "./source-options";
 import { defaultOf, displayValue } from "./table";
 
 export const PROMPT_BYTES_MAX = 8_192;
@@ -63,13 +64,19 @@ function negativeOf(job: Job): string {
   return job.negative_prompt_escaped ?? job.negative_prompt ?? "";
 }
 
+/** Whether a job's result has another size than the model saw, because its request had a mask and no size. */
+function followedInput(job: Job): boolean {
+  return Boolean(job.result_width) && !keepsSize(job, true);
+}
+
 /** Size 0 is the model's default, which the job does not name. */
 export function fromJob(job: Job, index: number): Parameters {
   const text = (value: number) => (value > 0 ? String(value) : "");
+  const sides = followedInput(job) ? { width: 0, height: 0 } : job;
   return {
     prompt: promptOf(job),
-    width: text(job.width),
-    height: text(job.height),
+    width: text(sides.width),
+    height: text(sides.height),
     steps: text(job.steps),
     seed: job.images[index]?.seed ?? job.seed,
     negative: negativeOf(job),
@@ -90,7 +97,7 @@ export function infotext(job: Job, index: number, width: number, height: number,
   const negative = negativeOf(job);
   const [name, hash] = [model(drawnBy).name, drawnBy.slice(drawnBy.lastIndexOf("@") + 1).slice(0, 10)];
   // The size in the text is that of the first pass.
-  const size = job.upscale || job.upscale_width || job.result_width ? job : { width, height };
+  const size = job.upscale || job.upscale_width || (job.result_width && !followedInput(job)) ? job : { width, height };
   const pairs = [
     ...(job.steps > 0 ? [`Steps: ${job.steps}`] : []),
     `Sampler: ${displayValue("sampler", job.sampler ?? defaultOf("sampler"))}`,

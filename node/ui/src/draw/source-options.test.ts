@@ -3,6 +3,7 @@ import { job } from "../fixtures";
 import { en } from "../texts/en";
 import { EMPTY, type Form, orderOf } from "./order";
 import { fromJob } from "./parameters";
+import { keepsSize } from "./source-options";
 
 function read(fields: Partial<Form>, images: { source?: boolean; mask?: boolean }) {
   const form = { ...EMPTY, prompt: "a cat", ...fields };
@@ -44,4 +45,12 @@ it("outpainting and ControlNet inpainting start at strength 1, unless a job had 
   expect(strength({ outpaint_left: "64" }, false)).toBe(1);
   const reused = fromJob(job({ image: "a", mask: "b", control: "union:1", strength: 0.6 }), 0);
   expect(strength(reused, true)).toBe(0.6);
+});
+
+it("a mask without a size keeps the input's size, also when its job is reused", () => {
+  const open = { width: "", height: "" };
+  expect([keepsSize(open, true), keepsSize(open, false), keepsSize({ width: "64" }, true)]).toEqual([true, false, false]);
+  const large = { image: "a", mask: "b", width: 2048, height: 1536, result_width: 4000, result_height: 3000 };
+  expect(fromJob(job(large), 0)).toMatchObject(open);
+  expect(fromJob(job({ ...large, mask_area: "masked" }), 0)).toMatchObject({ width: "2048" });
 });

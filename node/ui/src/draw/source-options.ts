@@ -12,7 +12,7 @@ export const MARGINS = [
 export type Margin = (typeof MARGINS)[number];
 
 /** The form's fields, a request or a job. */
-type Options = Partial<Record<Margin | "mask_area", string | number>>;
+type Options = Partial<Record<Margin | "mask_area" | "width" | "height", string | number>>;
 
 interface Image extends Prepared {
   original?: Prepared;
@@ -30,7 +30,8 @@ export function outpaints(options: Options): boolean {
 
 /** Whether the result has the input image's own pixels, so that it must not be reduced. */
 export function keepsSize(options: Options, hasMask: boolean): boolean {
-  return outpaints(options) || (hasMask && options.mask_area === "masked");
+  const hasSize = Boolean(options.width || options.height);
+  return outpaints(options) || (hasMask && (options.mask_area === "masked" || !hasSize));
 }
 
 /** Whether the selected area is generated from noise by default: it has nothing worth keeping. */

@@ -1,7 +1,8 @@
 /** Handing pictures over before the order that names them. */
 
-import { uploadPicture } from "../api";
+import { artifactUrl, getPicture, uploadPicture } from "../api";
 import type { Order } from "../wire";
+import { prepare } from "./picture-file";
 import type { Source } from "./source";
 import { keepsSize } from "./source-options";
 
@@ -18,6 +19,13 @@ export function digestOf(blob: Blob): Promise<string> {
   uploads.set(blob, { digest, atMs: Date.now() });
   digest.catch(() => uploads.delete(blob));
   return digest;
+}
+
+/** Asks the node what a file selects. The result is white on black. */
+export async function readMask(file: Blob): Promise<Blob> {
+  const prepared = await prepare(file);
+  const digest = await digestOf((prepared.original ?? prepared).blob);
+  return getPicture(`${artifactUrl(digest)}?as=mask`);
 }
 
 /** The parts of an order that name the picture and its mask. */

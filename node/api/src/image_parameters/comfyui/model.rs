@@ -30,6 +30,7 @@ pub(super) struct Control<'a> {
     /// The thresholds of the edge detector, from 0 to 1.
     pub(super) canny: Option<[Option<f64>; 2]>,
     pub(super) inpaints: bool,
+    pub(super) mask_channel: Option<String>,
 }
 
 /// A LoRA with its weights for the transformer and for the text encoder.
@@ -77,7 +78,9 @@ fn control_of<'a>(graph: &Graph<'a>, node: Node<'a>) -> Option<Control<'a>> {
         }
     }
     let text = format!("{}:{scale}", name.trim_end_matches(".safetensors"));
-    Some(Control { text, image, canny, inpaints: node.is_linked("inpaint_image") })
+    let inpaints = node.is_linked("inpaint_image");
+    let mask_channel = inpaints.then(|| super::mask::channel(graph, node)).flatten();
+    Some(Control { text, image, canny, inpaints, mask_channel })
 }
 
 /// Lists the LoRAs that a node applies, including those of a stack that it is given.

@@ -53,6 +53,7 @@ pub(super) struct Input {
     pub(super) is_encoded: bool,
     pub(super) is_latent_scaled: bool,
     pub(super) has_mask: bool,
+    pub(super) mask_channel: Option<String>,
     /// The ways in which its pixels were scaled, except Lanczos.
     pub(super) upscalers: Vec<String>,
     pub(super) batch_size: u64,
@@ -107,6 +108,7 @@ impl Input {
         if is_first && node.is_linked("mask") && (node.has("samples") || node.has("pixels")) {
             graph.understand_if(node, &["SetLatentNoiseMask"]);
             self.has_mask = true;
+            self.mask_channel = super::mask::channel(graph, node);
         }
         if graph.understand_if(node, &SCALERS) {
             self.upscalers.extend(text(node, "upscale_method").filter(|name| name != "lanczos"));

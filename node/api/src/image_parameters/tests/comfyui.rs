@@ -350,3 +350,34 @@ fn a_stack_of_loras_that_many_nodes_share_is_refused() {
     changes["power"] = json!(["Power Lora Loader (rgthree)", entries]);
     assert_eq!(refusal(GRAPH, &graph(&changes)), messages::image_graph_too_large());
 }
+
+#[test]
+fn a_mask_is_read_as_its_loader_reads_it_and_the_size_stays_open() {
+    let read = |mask: Value, from: Value| {
+        let changes = json!({
+            "photo": ["LoadImage", { "image": "photo.png" }],
+            "encode": ["VAEEncode", { "pixels": ["photo", 0] }],
+            "mask": mask,
+            "latent": ["SetLatentNoiseMask", { "samples": ["encode", 0], "mask": from }],
+        });
+        import(SQUARE, &changes)
+    };
+    let loader = |channel| json!(["LoadImageMask", { "image": "m.png", "channel": channel }]);
+    let inverter = json!(["InvertMask", { "mask": ["photo", 1] }]);
+    let of_image = json!(["ImageToMask", { "image": ["photo", 0], "channel": "blue" }]);
+    for (mask, from, channel) in [
+        (loader("red"), json!(["photo", 1]), "transparency"),
+        (loader("alpha"), json!(["mask", 0]), "transparency"),
+        (loader("green"), json!(["mask", 0]), "green"),
+        (inverter, json!(["mask", 0]), "opacity"),
+        (of_image, json!(["mask", 0]), "blue"),
+    ] {
+        let found = read(mask, from);
+        assert_eq!((&found.options["mask_channel"], found.size()), (&json!(channel), (0, 0)));
+        assert_eq!(found.codes(), ["import_inpainting_differs"], "{channel}");
+    }
+
+    let found = read(json!(["SegmentAnything", { "image": ["photo", 0] }]), json!(["mask", 0]));
+    assert!(found.options["mask_channel"].is_null());
+    assert!(found.warning("import_nodes_lost").contains("SegmentAnything"));
+}

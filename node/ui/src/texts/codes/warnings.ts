@@ -31,6 +31,14 @@ export const warnings: Record<string, string> = {
     "输入图片不起作用：{field} 为 {value} 时，全部 {steps} 步都从纯噪声开始；使用 {needed} 步时请不要超过 {max}",
   input_image_reduced:
     "输入图片在上传时已缩小到 {size}，结果以此为准；请裁剪到最多 2600 万像素，且 PNG 不超过 48 MB",
+  input_image_resized:
+    "输入图片已从 {from} 缩放到 {to}，蒙版以外的像素也因此改变；只有内置模型在不放大且功能级别达到 26 时才能保持任意尺寸",
+  transparency_dropped:
+    "生成结果不透明，输入图片的透明区域已变为白色；请先把图片放到所需的背景上，或对结果重新抠图",
+  mask_may_be_inverted:
+    "已重绘蒙版的不透明区域，但它看起来像一张擦除了一块的图片；要重绘擦除的区域，请反转蒙版或将 mask_channel 设为 transparency，设为 opacity 则不再提示",
+  mask_has_colors: "蒙版带有颜色且背景不是黑色，已重绘其浅色区域；请在黑色背景上用白色涂出该区域",
+  mask_without_alpha: "蒙版没有透明区域，已改为重绘其浅色区域；请擦除该区域，或选择其他 mask_channel",
   mask_rounded:
     "蒙版的灰色区域已取整为黑或白；将 mask_mode 设为 soft 可按灰度混合，设为 hard 则不再提示",
   upscale_stretches: "放大会把 {from} 拉伸为 {to}；使用倍数可保持宽高比",
