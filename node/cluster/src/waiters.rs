@@ -125,9 +125,4 @@ impl Calls {
             claims => self.claims.insert(key.to_owned(), claims - 1),
         };
     }
-
-    /// Removes every claim on the selected keys.
-    pub fn release_all(&mut self, selects: impl Fn(&str) -> bool) {
-        self.claims.retain(|key, _| !selects(key));
-    }
 }

@@ -23,6 +23,7 @@ mod pool_images;
 mod queries;
 mod regions;
 mod remote_waiters;
+mod request_ids;
 mod sdapi;
 mod sdapi_images;
 mod sdapi_options;
@@ -207,6 +208,18 @@ impl Door {
         }
     }
 
+    /// Sends a call, and lets a worker draw once the call has found its job.
+    async fn drawn_later(&self, call: HttpRequest<Body>) -> Told {
+        let draw = async {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            self.draw().await;
+        };
+        tokio::select! {
+            told = self.send(call) => told,
+            () = draw => panic!("the worker never ends"),
+        }
+    }
+
     /// A cluster of today's peers alone.
     fn risen(self) -> Door {
         let level = atelier_state::limits::FEATURES;
@@ -274,6 +287,16 @@ async fn the_contract_is_the_golden_one() {
     }
     let expect = std::fs::read_to_string(golden).expect("UPDATE_GOLDEN=1 writes it");
     assert!(told == expect, "the contract has changed: UPDATE_GOLDEN=1, and read the difference");
+}
+
+/// Generated clients name their classes after these. The list only grows, with each release.
+#[tokio::test(start_paused = true)]
+async fn no_released_type_name_disappears() {
+    let document = door().get("/openapi.json").await.json();
+    let released = Vec::from_iter(include_str!("../tests/released-type-names.txt").lines());
+    assert!(released.len() >= 147, "0.3.0 has that many");
+    let is_gone = |name: &&str| document["components"]["schemas"].get(name).is_none();
+    assert_eq!(Vec::from_iter(released.into_iter().filter(is_gone)), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]

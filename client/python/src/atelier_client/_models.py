@@ -61,6 +61,8 @@ class Job:
     """Of a workflow, its files that are PNG, JPEG or WebP."""
     warnings: list[JobWarning]
     error: str
+    error_code: str | None = None
+    """`deadline_missed` if the job failed at or after its deadline."""
     position: int
     """1 for the next job in the queue; 0 if it is not queued."""
     waiting_reason: Literal["no_worker", "paused", "storage", "unhealthy_worker"] | None = None

@@ -4,10 +4,11 @@
 //! application forwards one `X-Request-Id` with all its calls. So a request claims its key on its
 //! node, and gives it up if it is cut off. Only a job whose key no node claims can be adopted.
 
-use super::key_lookup::{ANEW, PART};
+use super::key_lookup::{ANEW, PART, key_of};
 use super::{JobWaiter, Jobs, Keys};
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
+use atelier_state::{Job, State};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -67,7 +68,9 @@ impl Jobs {
         let candidates = self.equal_jobs(keys).await?;
         let search = async {
             for job in candidates {
-                let Some(key) = self.claimed_key(&job) else { continue };
+                let key_in =
+                    |state: State| unfinished_part(&state, state.job(job.job_id.parse().ok()?)?);
+                let Some(key) = key_in(self.replica.state()) else { continue };
                 let claim = self.claim(key, KeyOrigin::Ambiguous, true);
                 if claim.may_adopt(&job).await {
                     let waiter = self.waiter(&job.job_id, true).with_claim(claim);
@@ -77,12 +80,6 @@ impl Jobs {
             None
         };
         Ok(self.clock.timeout(SEARCH_MAX, search).await.flatten())
-    }
-
-    fn claimed_key(&self, job: &wire::SubmitReply) -> Option<String> {
-        let state = self.replica.state();
-        let key = state.job(job.job_id.parse().ok()?)?.submit.idempotency_key.as_deref()?;
-        key.split(ANEW).next().map(str::to_owned)
     }
 }
 
@@ -109,8 +106,6 @@ impl Claim {
             self.jobs.entropy.fill(&mut random);
             let key = format!("{request}{OTHER}{:x}{part}", u64::from_be_bytes(random));
 
-            self.is_held = false;
-            self.jobs.awaited.lock().release(&self.key);
             *self = self.jobs.claim(key, KeyOrigin::Unique, self.waits);
         }
         is_own
@@ -131,41 +126,47 @@ impl Claim {
     async fn may_adopt(&self, accepted: &wire::SubmitReply) -> bool {
         let jobs = &self.jobs;
         jobs.replica.catch_up_with_own_writes().await;
-        let (is_unfinished, age_ms) = {
-            let state = jobs.replica.state();
-            let job = accepted.job_id.parse().ok().and_then(|id| state.job(id));
-            let age_ms =
-                job.map(|job| jobs.clock.wall_ms().saturating_sub(job.submit.submitted_ms));
-            (job.is_some_and(|job| !job.phase.is_terminal()), age_ms.unwrap_or(0))
-        };
+        let state = jobs.replica.state();
+        let job = accepted.job_id.parse().ok().and_then(|id| state.job(id));
+        let age_ms =
+            job.map_or(0, |it| jobs.clock.wall_ms().saturating_sub(it.submit.submitted_ms));
+        let is_recent = Duration::from_millis(age_ms) < RESEND_WITHIN;
 
-        // A node that has died cannot tell whether it answered, but this job had no answer yet.
-        let is_unanswered = self.waits && is_unfinished;
+        // A node that has died cannot tell whether it answered, but these had no answer yet.
+        let awaited = job.filter(|_| self.waits).and_then(|job| unfinished_part(&state, job));
+        let (is_unanswered, key) = (awaited.is_some(), awaited.unwrap_or_else(|| self.key()));
+        drop(state);
+
+        let is_taken = || jobs.is_claimed(&key, usize::from(key == self.key));
         if self.origin != KeyOrigin::LikelyUnique {
-            return is_unanswered && jobs.is_claimed_by_others(&self.key).await == Some(false);
+            return is_unanswered && is_taken().await == Some(false);
         }
 
-        if !is_unanswered && Duration::from_millis(age_ms) >= RESEND_WITHIN {
+        if !is_unanswered && !is_recent {
             return false;
         }
-        if jobs.is_claimed_by_others(&self.key).await != Some(true) {
+        if is_taken().await != Some(true) {
             return true;
         }
         jobs.clock.sleep(CLOSE_NOTICED_WITHIN).await;
-        jobs.is_claimed_by_others(&self.key).await != Some(true)
+        is_taken().await != Some(true)
     }
 }
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        if !self.is_held {
-            return;
-        }
-        let mut calls = self.jobs.awaited.lock();
-        calls.release(&self.key);
-        // The client has not received the images of the request's earlier jobs either.
-        if let Some((request, _)) = self.key.split_once(PART) {
-            calls.release_all(|key| key.split(PART).next() == Some(request));
+        if self.is_held {
+            self.jobs.awaited.lock().release(&self.key);
         }
     }
+}
+
+/// Returns the claimed key of an unfinished job: this one, or a later part of its request.
+fn unfinished_part(state: &State, job: &Job) -> Option<String> {
+    let mut found = job;
+    let parts = format!("{}{PART}", key_of(job)?);
+    if job.phase.is_terminal() {
+        found = state.unfinished_keyed(&parts).find(|it| it.submit.tenant == job.submit.tenant)?;
+    }
+    found.submit.idempotency_key.as_deref()?.split(ANEW).next().map(str::to_owned)
 }

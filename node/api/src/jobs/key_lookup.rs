@@ -256,7 +256,7 @@ fn lately<'a>(
 
 /// The key of the call that a job of these dialects was accepted for, without its place, and without the number of those that
 /// were called off before it.
-fn key_of(job: &Job) -> Option<&str> {
+pub(super) fn key_of(job: &Job) -> Option<&str> {
     job.submit.idempotency_key.as_deref()?.split([ANEW, PART]).next()
 }
 

@@ -20,9 +20,9 @@ impl Jobs {
         replies.contains(&Some(true)) || self.awaited.inherit(&job.to_string())
     }
 
-    /// Returns whether a second request claims a key; `None` if a node that may be alive cannot tell.
-    pub(super) async fn is_claimed_by_others(&self, key: &str) -> Option<bool> {
-        if self.awaited.lock().claims(key) > 1 {
+    /// Returns whether a key has claims beside `own`; `None` if a node that may be alive cannot tell.
+    pub(super) async fn is_claimed(&self, key: &str, own: usize) -> Option<bool> {
+        if self.awaited.lock().claims(key) > own {
             return Some(true);
         }
         let request = InheritRequest { claimed_key: key.to_owned(), ..Default::default() };

@@ -355,8 +355,22 @@ async fn a_chosen_id_is_echoed_makes_retries_safe_and_belongs_to_its_tenant() {
 #[tokio::test(start_paused = true)]
 async fn a_request_that_a_proxy_resends_is_one_prompt() {
     let door = studio();
-    let request = || with(post("/prompt", &prompt(1)), "x-request-id", "r");
+    let request = || with(post("/prompt", &prompt(1)), "x-atelier-request-id", "r");
     assert_eq!(door.accepted(request()).await, door.accepted(request()).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_that_share_a_request_id_are_a_prompt_and_a_workflow_each() {
+    let door = studio();
+    let workflow = json!({ "workflow": graph(1) });
+    for (path, body) in [("/prompt", prompt(1)), ("/api/v1/workflows", workflow)] {
+        let before = door.jobs();
+        for _ in 0..3 {
+            let told = door.send(with(post(path, &body), "x-request-id", "r")).await;
+            assert!(told.status.is_success(), "{path}: {:?}", told.body);
+        }
+        assert_eq!(door.jobs(), before + 3, "{path}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -171,14 +171,15 @@ async fn openai_edits_a_picture_and_a_repeat_is_the_same_job() {
     let picture = grey(64, 64);
     let parts: [(&str, &[u8]); 4] =
         [("image", &picture), ("prompt", b"a cat"), ("n", b"1"), ("seed", b"5")];
-    let told = door.drawn(edit(&parts, "first")).await;
+    let lost = tokio::time::timeout(Duration::from_secs(1), door.send(edit(&parts, "first")));
+    assert!(lost.await.is_err(), "nobody draws");
+    // The library cuts the parts of a repeat by other words.
+    let again = with(edit(&parts, "second"), "x-stainless-retry-count", "1");
+    let told = door.drawn_later(again).await;
     assert_eq!(told.status, StatusCode::OK, "{:?}", told.body);
     assert!(told.json()["data"][0]["b64_json"].is_string());
     let (asked, source) = door.source();
     assert_eq!((asked.seed, asked.width, &*source.mask), (5, 64, ""));
-    // The library cuts the parts of a repeat by other words.
-    let again = with(edit(&parts, "second"), "x-stainless-retry-count", "1");
-    assert_eq!(door.drawn(again).await.status, StatusCode::OK);
     assert_eq!(door.jobs(), 1);
 
     let check = async |parts: &[(&str, &[u8])], param: &str| {

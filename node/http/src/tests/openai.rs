@@ -110,10 +110,12 @@ async fn a_missed_deadline_is_a_timeout_that_no_repeat_mends() {
     assert_eq!(told.status, StatusCode::GATEWAY_TIMEOUT);
     assert_eq!(told.json()["error"]["code"], "deadline_missed");
     assert_eq!(told.header("x-should-retry"), "false");
+    let job = door.get(&format!("/api/v1/jobs/{}", told.header("x-job-id"))).await;
+    assert_eq!(job.json()["error_code"], "deadline_missed");
 }
 
 #[tokio::test(start_paused = true)]
-async fn equal_calls_are_two_jobs_and_a_repeated_one_is_the_same() {
+async fn equal_calls_are_two_jobs_and_a_retry_gets_none_that_was_delivered() {
     let door = door();
     let body = json!({ "prompt": "a cat" });
     let (first, second) = tokio::select! {
@@ -123,10 +125,10 @@ async fn equal_calls_are_two_jobs_and_a_repeated_one_is_the_same() {
     assert_eq!(door.jobs(), 2, "each has its own picture");
     assert_ne!(first.header("x-job-id"), second.header("x-job-id"));
     let repeated = door.drawn(again(&body, "1")).await;
-    assert_eq!((repeated.status, door.jobs()), (StatusCode::OK, 2), "{:?}", repeated.body);
+    assert_eq!((repeated.status, door.jobs()), (StatusCode::OK, 3), "{:?}", repeated.body);
     let other = json!({ "prompt": "a dog" });
     let other = door.drawn(again(&other, "1")).await;
-    assert_eq!((other.status, door.jobs()), (StatusCode::OK, 3), "there was nothing to repeat");
+    assert_eq!((other.status, door.jobs()), (StatusCode::OK, 4), "there was nothing to repeat");
 }
 
 #[tokio::test(start_paused = true)]
@@ -136,7 +138,7 @@ async fn a_repeat_takes_over_the_job_whose_call_was_lost() {
     let lost = door.send(again(&body, "0"));
     assert!(tokio::time::timeout(Duration::from_millis(100), lost).await.is_err());
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let told = door.drawn(again(&body, "1")).await;
+    let told = door.drawn_later(again(&body, "1")).await;
     assert_eq!((told.status, door.jobs()), (StatusCode::OK, 1), "{:?}", told.body);
 }
 
@@ -150,9 +152,13 @@ async fn lost(door: &Door, calls: Vec<HttpRequest<Body>>) {
 async fn jobs_of(door: &Door, calls: Vec<HttpRequest<Body>>) -> BTreeSet<String> {
     let count = calls.len();
     let calls = futures_util::future::join_all(calls.into_iter().map(|call| door.send(call)));
+    let draw = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        door.draw().await;
+    };
     let told = tokio::select! {
         told = calls => told,
-        () = door.draw() => panic!("the worker never ends"),
+        () = draw => panic!("the worker never ends"),
     };
     assert!(told.iter().all(|told| told.status == StatusCode::OK), "{:?}", told[0].body);
     let jobs: BTreeSet<_> = told.iter().map(|told| told.header("x-job-id").to_owned()).collect();
@@ -174,7 +180,7 @@ async fn equal_calls_that_are_repeated_together_have_a_job_each() {
     let others = jobs_of(&door, calls(2, "2")).await;
     assert!(others.is_disjoint(&drawn), "those that have ended were others'");
     let again = jobs_of(&door, calls(5, "3")).await;
-    assert_eq!((again.len(), door.jobs()), (5, 5), "whose answers may have been lost");
+    assert_eq!((again.len(), door.jobs()), (5, 10), "a later try changes nothing");
 }
 
 #[tokio::test(start_paused = true)]
@@ -188,7 +194,7 @@ async fn a_repeat_leaves_a_job_to_the_call_that_waits_for_it() {
     for tries in ["0", "1", "1"] {
         jobs.insert(door.send(again(&aside, tries)).await.header("x-job-id").to_owned());
     }
-    assert_eq!(jobs.len(), 2, "the first answer may have been lost, the second was another's");
+    assert_eq!(jobs.len(), 3, "each of these jobs was answered");
 }
 
 #[tokio::test(start_paused = true)]

@@ -58,6 +58,9 @@ async fn fields_without_an_effect_are_reported() {
     let body =
         json!({ "guidance_scale": 7, "negative_prompt": "fog", "style": "vivid", "mask": "x" });
     assert_eq!(generate(body).await.2, ["guidance_scale", "negative_prompt", "style", "mask"]);
+    for level in ["auto", "low"] {
+        assert_eq!(generate(json!({ "moderation": level })).await.2, ["moderation"]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,7 @@ use atelier_ports::{DialError, Line, LineError, Purpose};
 const DRAW: &str = "/v1/images/generations";
 
 /// The way to one other peer, without a socket.
-struct Beside(Line);
+pub(super) struct Beside(pub(super) Line);
 
 impl Dial for Beside {
     fn line(&self, _address: &str, _purpose: Purpose) -> Result<Line, DialError> {
@@ -17,7 +17,7 @@ impl Dial for Beside {
 }
 
 /// What a door's peer answers to others.
-fn answers(door: &Door) -> Arc<dyn Dial> {
+pub(super) fn answers(door: &Door) -> Arc<dyn Dial> {
     let service = PeerService::new(door.gateway.peer_service_parts(door.board.clone()));
     let service = service.server();
     Arc::new(Beside(Line::new(tower::service_fn(move |call| {
@@ -114,7 +114,7 @@ async fn a_job_goes_on_whose_client_went_to_another_peer_and_ends_with_it_there(
 async fn a_job_that_a_proxy_brings_again_ends_with_its_client() {
     for path in [DRAW, "/sdapi/v1/txt2img"] {
         let (dead, second) = doors(false);
-        let call = || with(post(path, &json!({ "prompt": "a cat" })), "x-request-id", "r");
+        let call = || with(post(path, &json!({ "prompt": "a cat" })), "x-atelier-request-id", "r");
         let mut first = Box::pin(dead.send(call()));
         let left = tokio::time::timeout(Duration::from_secs(1), &mut first).await;
         assert!(left.is_err(), "nobody draws");

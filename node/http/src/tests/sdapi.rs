@@ -439,7 +439,7 @@ async fn a_client_that_leaves_during_an_election_leaves_no_job_behind() {
 async fn a_call_that_a_proxy_sends_twice_is_one_job() {
     let door = door();
     for (id, jobs) in [("r1", 1), ("r1", 1), ("r2", 2)] {
-        let call = with(post(DRAW, &json!({ "prompt": "a cat" })), "x-request-id", id);
+        let call = with(post(DRAW, &json!({ "prompt": "a cat" })), "x-atelier-request-id", id);
         let told = door.drawn(call).await;
         assert_eq!((told.status, door.jobs()), (StatusCode::OK, jobs), "{id}");
     }

@@ -61,7 +61,7 @@ async fn every_way_to_store_an_image_counts_against_its_tenant() {
 #[tokio::test(start_paused = true)]
 async fn a_key_at_its_limit_stores_and_proposes_nothing_but_gets_its_repeats() {
     for api in 0..3 {
-        for header in ["idempotency-key", "x-request-id"] {
+        for header in ["idempotency-key", "x-atelier-request-id"] {
             let door = closed();
             door.set("limits.jobs_per_minute.ada", 1);
             let request = |seed, name| {
