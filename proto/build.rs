@@ -8,6 +8,7 @@ const FILES: &[&str] = &[
     "client/v1/auth.proto",
     "client/v1/backups.proto",
     "client/v1/client.proto",
+    "client/v1/erasures.proto",
     "client/v1/fleet.proto",
     "client/v1/imports.proto",
     "client/v1/inventory.proto",

@@ -50,6 +50,9 @@ pub struct StoredBackup {
     pub state_digest: Option<String>,
     /// Why its description cannot be read. If set, only `place` is valid.
     pub damage: Option<String>,
+    /// In a list: by when retention deletes it if the schedule is kept. `None` if it never does, or
+    /// the node is too old to say.
+    pub kept_until_ms: Option<u64>,
 }
 
 impl Client {
@@ -122,5 +125,6 @@ fn from_wire(backup: wire::StoredBackup) -> StoredBackup {
         encrypted: backup.encrypted,
         state_digest: text(backup.state_digest),
         damage: text(backup.damage),
+        kept_until_ms: (backup.kept_until_ms > 0).then_some(backup.kept_until_ms),
     }
 }

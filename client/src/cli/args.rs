@@ -18,6 +18,7 @@ use crate::cli::demo::args::DemoArgs;
 use crate::cli::deploy::args::DeployArgs;
 use crate::cli::doctor::args::DoctorArgs;
 use crate::cli::drill::args::DrillArgs;
+use crate::cli::erase::EraseArgs;
 use crate::cli::help;
 use crate::cli::job::args::{GenerateArgs, JobArgs, JobCommand};
 use crate::cli::lora::args::LoraArgs;
@@ -129,6 +130,7 @@ impl Args {
             Command::Auth(args) => args.output.output,
             Command::Queue(args) => args.output.output,
             Command::Usage(args) => args.output.output,
+            Command::Erase(args) => args.output.output,
             Command::Config(args) => args.output.output,
             Command::Status(args) => args.output,
             Command::Top(args) => args.output.output,
@@ -172,6 +174,8 @@ pub(crate) enum Command {
     Queue(QueueArgs),
     /// Show each tenant's jobs, images, engine time and tokens
     Usage(UsageArgs),
+    /// Erase a job or a tenant for good, with its inputs, images and kept results
+    Erase(EraseArgs),
     /// Show, change and revert cluster settings, and read the audit log
     Config(ConfigArgs),
     /// Show the status of every node

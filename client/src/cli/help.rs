@@ -10,7 +10,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Manage models", &["model", "lora", "controlnet", "pool"]),
     ("Monitor a cluster", &["status", "doctor", "top", "queue", "usage"]),
     ("Set up a cluster", &["cluster", "deploy", "member", "worker", "config"]),
-    ("Control access and data", &["key", "auth"]),
+    ("Control access and data", &["key", "auth", "erase"]),
     ("Prepare for failures and load", &["backup", "region", "drill", "bench"]),
     ("Set up this program", &["context", "completions", "man"]),
 ];

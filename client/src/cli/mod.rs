@@ -18,6 +18,7 @@ mod deploy;
 mod docs;
 mod doctor;
 mod drill;
+mod erase;
 mod failure;
 #[cfg(test)]
 mod fixtures;
@@ -140,6 +141,7 @@ async fn once(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Pool(args) => pool::run(context, args.command).await,
         Command::Queue(args) => queue::run(context, args.command).await,
         Command::Usage(args) => usage::run(context, args).await,
+        Command::Erase(args) => erase::run(context, args).await,
         Command::Config(args) => config::run(context, args.command).await,
         Command::Status(_) => status::run(context, false).await,
         Command::Cluster(args) => cluster::run(context, args.command).await,

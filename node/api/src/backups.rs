@@ -113,12 +113,11 @@ impl Backups {
         in_storage: bool,
     ) -> Result<wire::ListBackupsReply, Status> {
         let list = async {
-            let listed = match (in_storage, &self.bucket_backups, &self.directory_backups) {
-                (true, Some(backups), _) => backups.list().await,
-                (false, _, Some(backups)) => backups.list().await,
+            let backups = match (in_storage, &self.bucket_backups, &self.directory_backups) {
+                (true, Some(it), _) => listed(it.list().await, |backup| it.kept_until_ms(backup))?,
+                (false, _, Some(it)) => listed(it.list().await, |backup| it.kept_until_ms(backup))?,
                 _ => return Ok(wire::ListBackupsReply::default()),
             };
-            let backups = listed.map_err(failed)?.into_iter().map(to_wire).collect();
             Ok(wire::ListBackupsReply { configured: true, backups })
         };
         self.requests.measured(context, rpc::LIST_BACKUPS, list).await
@@ -158,6 +157,14 @@ fn failed(why: String) -> Status {
     errors::backup_failed(why).status(Code::FailedPrecondition)
 }
 
+fn listed(
+    backups: Result<Vec<StoredBackup>, String>,
+    kept_until_ms: impl Fn(&StoredBackup) -> u64,
+) -> Result<Vec<wire::StoredBackup>, Status> {
+    let convert = |it| wire::StoredBackup { kept_until_ms: kept_until_ms(&it), ..to_wire(it) };
+    Ok(backups.map_err(failed)?.into_iter().map(convert).collect())
+}
+
 fn to_wire(backup: StoredBackup) -> wire::StoredBackup {
     wire::StoredBackup {
         place: backup.place,
@@ -172,5 +179,6 @@ fn to_wire(backup: StoredBackup) -> wire::StoredBackup {
         encrypted: backup.is_encrypted,
         state_digest: backup.state_digest,
         damage: backup.damage,
+        kept_until_ms: 0,
     }
 }

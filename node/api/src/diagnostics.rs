@@ -8,6 +8,7 @@
 pub(crate) mod archive;
 mod backups;
 mod cluster;
+mod erasures;
 mod other_cluster;
 mod shared;
 mod shared_config;
@@ -178,6 +179,7 @@ impl Diagnostics {
         let (state, now_ms) = (self.replica.state(), self.clock.wall_ms());
         findings.extend(archive::check(&state, self.archiver.as_deref(), now_ms));
         findings.extend(webhooks::check(&state, now_ms).filter(|_| status.is_leader));
+        findings.extend(erasures::check(&state, &status, now_ms).filter(|_| status.is_leader));
         findings.push(drawing(&engines));
         match engine.and_then(|engine| engine.cpu_fallback()) {
             Some(fallback) => findings.push(cpu_fallback::of_node(status.node.0, &fallback)),

@@ -1,5 +1,6 @@
 //! Composes the services of one node.
 
+use crate::erasures::Erasures;
 use crate::mute::Mute;
 use crate::services::{
     Access, Adapters, Admission, Archive, Backups, Comfy, Diagnostics, Imports, Inputs, Inventory,
@@ -107,6 +108,7 @@ pub struct Gateway {
     pub catalogs: Arc<PoolCatalogs>,
     pub pools: Arc<Pools>,
     pub comfy: Arc<Comfy>,
+    pub(crate) erasures: Erasures,
     pub(crate) parts: GatewayParts,
 }
 
@@ -143,6 +145,7 @@ impl Gateway {
 
         let webhooks = Webhooks::new(&common);
         let archive = Archive::new(&common);
+        let erasures = Erasures::new(&common, &archive);
         let settings = Settings::new(&common, &webhooks, &archive);
         let results = Results::new(&common, &archive);
         let models = Models::new(&common);
@@ -187,6 +190,7 @@ impl Gateway {
             catalogs,
             pools,
             comfy,
+            erasures,
             parts,
         }
     }

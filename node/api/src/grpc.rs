@@ -2,6 +2,7 @@
 
 mod auth;
 mod backups;
+mod erasures;
 mod fleet;
 mod imports;
 mod inventory;

@@ -27,6 +27,7 @@ pub mod comfy;
 mod context;
 mod convert;
 mod diagnostics;
+mod erasures;
 pub mod error;
 mod gateway;
 mod grpc;

@@ -5,6 +5,7 @@ use super::models::blocking;
 use super::{Artifacts, until};
 use atelier_ports::blob_store::ShelfError;
 use atelier_state::job::Digest;
+use atelier_state::mutants::FeatureBug;
 use atelier_state::{FencingToken, JobId, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -13,6 +14,9 @@ use std::time::Duration;
 /// How much longer the files are kept that a running job may have stored. A result is named only
 /// when its last file has arrived, which takes long on a slow link.
 pub const RUNNING_JOB_GRACE: Duration = Duration::from_secs(6 * 60 * 60);
+
+/// The age of an erased file from which this node knows the lease that may have stored it again.
+const ERASED_AGE_MIN: Duration = Duration::from_secs(5);
 
 /// When the running leases began, as far as collections have seen it.
 #[derive(Debug, Default)]
@@ -45,10 +49,41 @@ impl Artifacts {
         if !self.parts.status.borrow().follows_closely() {
             return Ok(0);
         }
-        let oldest_lease = self.lease_ages.lock().oldest(&self.state(), self.parts.clock.now());
-        let age_min = self.settings.unnamed_kept + oldest_lease;
+        self.delete_unneeded(self.settings.unnamed_kept, |_| true).await
+    }
 
-        let unused = self.without_needed(self.old_images(age_min).await?, Care::Retained).await;
+    /// Deletes those files of erased jobs that nothing else needs, without the usual delay. Returns
+    /// the ones that must wait, because a running job or backup may need them.
+    ///
+    /// # Errors
+    /// When the local store fails.
+    pub async fn erase(&self, files: BTreeSet<Digest>) -> Result<BTreeSet<Digest>, ShelfError> {
+        if files.is_empty() || !self.parts.status.borrow().follows_closely() {
+            return Ok(files);
+        }
+        if FeatureBug::ErasureTakesSharedFiles.is_on() {
+            for file in &files {
+                self.parts.shelf.remove(*file).await?;
+            }
+        }
+
+        self.delete_unneeded(ERASED_AGE_MIN, |digest| files.contains(digest)).await?;
+        let left = &files & &self.old_images(Duration::ZERO).await?;
+        Ok(self.without_needed(left, Care::Retained).await)
+    }
+
+    /// Deletes the selected images that are unneeded, and older by `delay` than every lease.
+    async fn delete_unneeded(
+        &self,
+        delay: Duration,
+        is_selected: impl Fn(&Digest) -> bool,
+    ) -> Result<usize, ShelfError> {
+        let oldest_lease = self.lease_ages.lock().oldest(&self.state(), self.parts.clock.now());
+        let age_min = delay + oldest_lease;
+
+        let mut unused = self.old_images(age_min).await?;
+        unused.retain(is_selected);
+        let unused = self.without_needed(unused, Care::Retained).await;
         if unused.is_empty() {
             return Ok(0);
         }

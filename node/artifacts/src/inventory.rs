@@ -14,7 +14,7 @@ mod service;
 mod survey;
 
 pub use crate::hand_over::HandOver;
-pub use needs::{Care, Need, Owner, needs};
+pub use needs::{Care, Need, Owner, files_of, needs};
 pub use pins::Pin;
 pub(crate) use pins::Pins;
 pub use report::{Condition, Item, Report, Scope};

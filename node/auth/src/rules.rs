@@ -303,6 +303,8 @@ const RPCS: &[(&str, Permission)] = &[
     ("/atelier.client.v1.Jobs/DeleteJobs", Generate),
     ("/atelier.client.v1.Jobs/GetWebhookSecret", Generate),
     ("/atelier.client.v1.Jobs/RedeliverWebhook", Generate),
+    ("/atelier.client.v1.Erasures/Erase", Admin),
+    ("/atelier.client.v1.Erasures/ListErasures", Admin),
     ("/atelier.client.v1.Imports/ImportParameters", Generate),
     ("/atelier.client.v1.Pools/ListPools", Any),
     ("/atelier.client.v1.Pools/AddPool", Admin),

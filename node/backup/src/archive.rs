@@ -11,6 +11,7 @@
 //! Below feature level 19 it only reads, because older nodes would not find what it writes.
 
 mod document;
+mod erase;
 mod layout;
 mod page;
 mod pool;
@@ -25,11 +26,13 @@ use atelier_artifacts::{Artifacts, FetchError, OldIndex};
 use atelier_ports::blobs::{BlobError, BlobStore};
 use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, RaftStatus};
-use atelier_state::{Archive, Command, Job, SetArchive, State};
+use atelier_state::erasure::Scope;
+use atelier_state::{Archive, Command, Job, LogIndex, SetArchive, State};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use schedule::Schedule;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -64,12 +67,16 @@ pub struct Archiver {
     parts: ArchiverParts,
     view: ViewHandle,
     schedule: Mutex<Schedule>,
+    /// Held from the choice of jobs to the end of their uploads.
+    uploading: tokio::sync::Mutex<()>,
+    /// The erasures in progress that this node has swept for, each with the entry that began it.
+    erased: Mutex<BTreeMap<Scope, LogIndex>>,
     old: OldIndex,
     /// The cluster's name with its lineage.
     cluster: String,
 }
 
-/// Why a job was not archived.
+/// Why a job was not archived, or not erased.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error(transparent)]
@@ -78,6 +85,8 @@ enum Failure {
     Image(#[from] FetchError),
     #[error("cannot mark it as archived: {0}")]
     Mark(String),
+    #[error("cannot record its files: {0}")]
+    Erase(String),
     #[error("the archiver panicked; see the log")]
     Panic,
 }
@@ -96,6 +105,8 @@ impl Archiver {
             view: parts.view.clone().into(),
             parts,
             schedule: Mutex::default(),
+            uploading: Default::default(),
+            erased: Mutex::default(),
             old,
             cluster: String::new(),
         }
@@ -107,12 +118,13 @@ impl Archiver {
         Archiver { old: OldIndex::new(self.parts.blobs.clone(), cluster.clone()), cluster, ..self }
     }
 
-    /// Archives the backlog until `shutdown`.
+    /// Archives the backlog, and deletes erased results, until `shutdown`.
     pub async fn run(self: Arc<Self>, shutdown: CancellationToken) {
         tokio::select! {
             biased;
             () = shutdown.cancelled() => {}
             never = self.archive_forever() => match never {},
+            never = self.erase_forever() => match never {},
         }
     }
 
@@ -126,6 +138,7 @@ impl Archiver {
 
     /// Tries to archive a few jobs, and returns whether any was due.
     async fn archive_due(&self) -> bool {
+        let _uploading = self.uploading.lock().await;
         let (status, clock) = (self.parts.status.borrow().clone(), &self.parts.clock);
         let jobs = self.schedule.lock().due(&self.state(), &status, clock.now());
         let outcomes = join_all(jobs.iter().map(|job| self.archive(&status, job))).await;

@@ -329,6 +329,14 @@ impl BucketBackupService for BucketBackups {
         })
     }
 
+    fn kept_until_ms(&self, backup: &StoredBackup) -> u64 {
+        // A week lasts until the first backup after `full_every_s`.
+        let week_s =
+            self.settings.full_every_s.div_ceil(self.settings.every_s) * self.settings.every_s;
+        let is_pruned = backup.place.contains(&format!("/{}/{}/", layout::BACKUPS, self.cluster));
+        if is_pruned { backup.made_ms + self.settings.keep_full as u64 * week_s * 1_000 } else { 0 }
+    }
+
     fn refresh(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             let before = self.standing.borrow().clone();

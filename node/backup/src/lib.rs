@@ -354,6 +354,10 @@ impl BackupService for Backups {
         })
     }
 
+    fn kept_until_ms(&self, backup: &StoredBackup) -> u64 {
+        backup.made_ms + self.settings.keep as u64 * self.settings.every_s * 1_000
+    }
+
     fn refresh(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             self.folder().await.map_err(|error| error.to_string())?;

@@ -1,5 +1,6 @@
 //! Encodes and decodes the cluster's id and the nodes' storage.
 
+use crate::erasure::{erasure_to_proto, step_to_proto};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
 use atelier_state::cluster::{Cluster, ClusterChange, StorageReport};
@@ -16,6 +17,7 @@ pub(crate) fn change_to_proto(change: &ClusterChange) -> Kind {
         }
         ClusterChange::ReportSpace(node, space) => Kind::ReportSpace(space_to_proto((node, space))),
         ClusterChange::Restore(at_ms) => Kind::Restore(*at_ms),
+        ClusterChange::Erase(scope, step) => Kind::Erase(step_to_proto(scope, step)),
         other => crate::without_encoding(other),
     }
 }
@@ -51,10 +53,11 @@ pub fn cluster_to_proto(cluster: &Cluster) -> pb::ClusterSnapshot {
         storage: storage.collect(),
         space: cluster.space.iter().map(space_to_proto).collect(),
         restored_ms: cluster.restored_ms,
+        erasures: cluster.erasures.iter().map(erasure_to_proto).collect(),
     }
 }
 
-/// Decodes what [`cluster_to_proto`] returns.
+/// Decodes what [`cluster_to_proto`] returns, except the [erasures](crate::erasure).
 pub fn cluster_from_proto(snapshot: pb::ClusterSnapshot) -> Cluster {
     let reports = snapshot.storage.into_iter().map(storage_from_proto);
     let mut cluster = Cluster::default();

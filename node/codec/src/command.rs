@@ -291,6 +291,7 @@ fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
             Command::ChangeCluster(ClusterChange::ReportSpace(node, space))
         }
         Kind::Restore(at_ms) => Command::ChangeCluster(ClusterChange::Restore(at_ms)),
+        Kind::Erase(step) => crate::erasure::step_from_proto(step)?,
         Kind::TooLarge(it) => {
             Command::TooLarge(fail_from_proto(it.fail.unwrap_or_default())?, it.missing_bytes)
         }

@@ -12,6 +12,7 @@
 pub mod auth;
 pub mod cluster;
 pub mod command;
+pub mod erasure;
 pub mod fleet;
 pub mod part;
 pub mod pools;

@@ -225,6 +225,10 @@ impl Store for MeteredStore {
         self.inner.settled(tree)
     }
 
+    fn scrub(&self, tree: Tree) -> Result<(), StoreError> {
+        self.inner.scrub(tree)
+    }
+
     fn bytes_on_disk(&self, tree: Tree) -> Result<u64, StoreError> {
         self.inner.bytes_on_disk(tree)
     }

@@ -21,6 +21,7 @@ mod consensus;
 mod credential_dial;
 mod engines;
 mod environment;
+mod eraser;
 mod expiry;
 mod first_start;
 mod founding;
@@ -140,6 +141,7 @@ impl Peer {
         shared.start_expiry();
         let given_up = shared.start_self_check();
         let archiver = shared.start_archiver();
+        shared.start_eraser(archiver.clone());
 
         let gateway = Arc::new(shared.gateway(archiver).with_mute(mute));
         let readiness = Readiness { health, gateway };

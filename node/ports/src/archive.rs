@@ -92,7 +92,8 @@ pub struct ArchivePage {
 }
 
 impl ArchivePage {
-    /// Adds the outcome of reading a job, unless the page has the job, or `state` has it as a kept one.
+    /// Adds the outcome of reading a job, unless the page has the job, or `state` has it as a kept
+    /// or an erased one.
     ///
     /// # Errors
     /// [`ArchiveError::Unavailable`], if that is the outcome.
@@ -105,7 +106,7 @@ impl ArchivePage {
         match read {
             Ok(job) => {
                 let mut known = self.jobs.iter().chain(state.kept_job(id));
-                if !known.any(|known| known.is_same_job(&job)) {
+                if !state.is_erased(&job) && !known.any(|known| known.is_same_job(&job)) {
                     self.jobs.push(job);
                 }
             }

@@ -26,6 +26,12 @@ pub trait BackupService: Send + Sync + 'static {
     /// The reason why the directory cannot be read.
     fn list(&self) -> BoxFuture<'_, Result<Vec<StoredBackup>, String>>;
 
+    /// Returns the time by which retention deletes a backup if the schedule is kept; 0 for never.
+    fn kept_until_ms(&self, backup: &StoredBackup) -> u64 {
+        let _ = backup;
+        0
+    }
+
     /// Reads the directory again, for the notices.
     ///
     /// # Errors
@@ -65,6 +71,12 @@ pub trait BucketBackupService: Send + Sync + 'static {
     /// # Errors
     /// The reason why the storage cannot be read.
     fn list(&self) -> BoxFuture<'_, Result<Vec<StoredBackup>, String>>;
+
+    /// Returns the time by which retention deletes a backup if the schedule is kept; 0 for never.
+    fn kept_until_ms(&self, backup: &StoredBackup) -> u64 {
+        let _ = backup;
+        0
+    }
 
     /// Reads the storage again, for the status and the notices.
     fn refresh(&self) -> BoxFuture<'_, ()> {

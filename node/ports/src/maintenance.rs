@@ -16,6 +16,16 @@ pub trait Upkeep: Send + Sync + 'static {
     /// Dropping the future does not take the request back.
     fn take_snapshot(&self) -> BoxFuture<'_, Result<(LogIndex, u64), String>>;
 
+    /// Leaves nothing in this node's log and snapshots that had been removed from the state at an
+    /// index, which the node has applied.
+    ///
+    /// # Errors
+    /// Says what is left, such as a snapshot that a peer is being sent. Try again later.
+    fn scrub(&self, through: LogIndex) -> BoxFuture<'_, Result<(), String>> {
+        let _ = through;
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Returns the state exactly as it was after a mark's entry; none where this node has not come so far, came past
     /// it by a snapshot, or has seen [`MARKS_KEPT`] marks since.
     fn marked(&self, index: LogIndex) -> Option<State>;

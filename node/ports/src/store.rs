@@ -86,6 +86,15 @@ pub trait Store: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
+    /// Rewrites a tree's files, so that they hold nothing that was removed before the call.
+    ///
+    /// # Errors
+    /// As [`Store::write`]. If only the copy fails, the store works on.
+    fn scrub(&self, tree: Tree) -> Result<(), StoreError> {
+        let _ = tree;
+        Ok(())
+    }
+
     /// Says how many bytes a tree takes on the disk.
     ///
     /// # Errors

@@ -49,6 +49,7 @@ mod read_index;
 mod recover;
 mod restore;
 mod runtime;
+mod scrub;
 mod service;
 mod snapshots;
 mod status;

@@ -48,6 +48,8 @@ pub(super) struct Inner {
     pub(super) dial: Arc<dyn Dial>,
     pub(super) disk: OwnDisk,
     pub(super) disks: Disks,
+    pub(super) store: Arc<dyn Store>,
+    pub(super) shelf: Shelf,
     pub(super) heard: Heard,
     pub(super) moves: Moves,
     doubts: Doubts,
@@ -108,7 +110,7 @@ impl RaftNode {
         // The others are told of the directory's id.
         store.settled(Tree::Log).await.map_err(LoadError::Store)?;
         let (machine, view) = loaded.machine;
-        let marks = machine.marks();
+        let (marks, shelf) = (machine.marks(), loaded.shelf);
         let (log_bytes, log_thread) = (loaded.log.bytes(), loaded.log_thread);
         let (disks, heard, addresses): (Disks, Heard, Arc<Addresses>) = Default::default();
         let network = || {
@@ -117,7 +119,7 @@ impl RaftNode {
         };
         let (network, asking) = (network(), network());
         let node = options.node.0;
-        let disk = OwnDisk::new(node, loaded.disk, store);
+        let disk = OwnDisk::new(node, loaded.disk, store.clone());
         let starting =
             home.spawn(async move { Raft::new(node, config, network, loaded.log, machine).await });
         let raft = starting.await.map_err(|error| raft_error(&error))?;
@@ -149,6 +151,8 @@ impl RaftNode {
             dial,
             disk,
             disks,
+            store,
+            shelf,
             heard,
             doubts,
             read_index,
@@ -276,6 +280,12 @@ impl Upkeep for RaftNode {
         )
     }
 
+    fn scrub(&self, through: LogIndex) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(
+            async move { self.scrub_through(through).await.map_err(|error| error.to_string()) },
+        )
+    }
+
     fn marked(&self, index: LogIndex) -> Option<State> {
         self.inner.marks.at(index)
     }
@@ -327,6 +337,7 @@ struct Loaded {
     log: LogStorage,
     log_thread: Option<JoinHandle<()>>,
     disk: DiskId,
+    shelf: Shelf,
     machine: (StateMachine, watch::Receiver<View>),
 }
 
@@ -357,8 +368,8 @@ fn load(store: &Arc<dyn Store>, fresh: DiskId, has_threads: bool) -> Result<Load
         let (place, at) = (store.place(Tree::State), "snapshot".to_owned());
         return Err(LoadError::Corrupt { place, at, reason }.into());
     }
-    let machine = StateMachine::new(shelf, meta, state);
-    Ok(Loaded { log, log_thread, disk, machine })
+    let machine = StateMachine::new(shelf.clone(), meta, state);
+    Ok(Loaded { log, log_thread, disk, shelf, machine })
 }
 
 fn spawn_status(

@@ -144,6 +144,24 @@ impl Shelf {
         .await
     }
 
+    /// Leaves only the current snapshot in the store's files.
+    ///
+    /// # Errors
+    /// While a peer is being sent an earlier one, or when the store fails.
+    pub(super) async fn scrub(&self) -> io::Result<()> {
+        let shelf = self.clone();
+        blocking(move || {
+            let (mut disk, store) = (lock(&shelf.disk), shelf.store.as_ref());
+            if disk.holds_earlier() {
+                return Err(io::Error::other("a follower is still being sent an earlier snapshot"));
+            }
+            disk.remove_others(store)
+                .and_then(|()| store.scrub(Tree::State))
+                .map_err(io::Error::other)
+        })
+        .await
+    }
+
     fn put(
         &self,
         meta: &SnapshotMeta,
@@ -232,7 +250,7 @@ impl SnapshotData {
     }
 }
 
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tasks::blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))

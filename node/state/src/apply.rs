@@ -26,6 +26,7 @@ mod archive;
 mod auth;
 mod cluster;
 mod delivered;
+mod erasure;
 mod failure;
 mod fleet;
 mod key_limits;

@@ -3,6 +3,7 @@
 //! A name does not identify a cluster: nodes that start on empty disks found another one with the
 //! same name. Stored data is therefore named by the id, and only nodes that agree write it.
 
+use crate::erasure::{ErasureStep, Erasures, Scope};
 use crate::reply::LogIndex;
 use crate::roster::NodeId;
 use crate::space::Space;
@@ -25,6 +26,8 @@ pub struct Cluster {
     pub space: BTreeMap<NodeId, Space>,
     /// When it was last restored from a backup or recovered by force, in milliseconds; 0 if never.
     pub restored_ms: u64,
+    /// The erasures in progress.
+    pub erasures: Erasures,
 }
 
 /// How a node uses object storage.
@@ -54,6 +57,8 @@ pub enum ClusterChange {
     ReportSpace(NodeId, Space),
     /// Records the time of a restore, in milliseconds.
     Restore(u64),
+    /// Takes a step of an erasure.
+    Erase(Scope, Box<ErasureStep>),
 }
 
 impl StorageReport {

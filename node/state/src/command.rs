@@ -4,6 +4,7 @@ use crate::archive::Archive;
 use crate::auth::{AuthChange, Caller};
 use crate::blame::Cause;
 use crate::cluster::ClusterChange;
+use crate::erasure::{ErasureStep, Scope};
 use crate::features;
 use crate::fleet::FleetChange;
 use crate::job::{ArtifactRef, JobId};
@@ -97,7 +98,8 @@ pub enum Command {
     /// From here on feature level 19.
     SetArchiveOf(SetArchive, LogIndex),
     /// Deletes at most `FORGET_JOBS_MAX` jobs, each with its accepted index. It is refused as a whole
-    /// if one is gone or cannot be deleted, so `Done` means that none of them can be in the archive.
+    /// if one is gone or cannot be deleted, so `Done` means that none of them can be in the archive,
+    /// except those that an erasure covers.
     Delete(Vec<(JobId, LogIndex)>),
     /// Changes the pools or their workers. Needs feature level 21.
     ChangePools(Box<PoolChange>),
@@ -412,6 +414,11 @@ impl Command {
         Command::ChangeRegistry(Box::new(ChangeRegistry { change, author }))
     }
 
+    /// Creates a step of an erasure.
+    pub fn erase(scope: &Scope, step: ErasureStep) -> Command {
+        Command::ChangeCluster(ClusterChange::Erase(scope.clone(), Box::new(step)))
+    }
+
     /// Creates a change of the pools.
     pub fn pools(change: PoolChange) -> Command {
         Command::ChangePools(Box::new(change))
@@ -470,9 +477,11 @@ impl Command {
                 command.features().max(features::WORKER_CLIENTS)
             }
             Command::Defer(..)
-            | Command::ChangeCluster(ClusterChange::ReportSpace(..) | ClusterChange::Restore(_)) => {
-                features::RESILIENCE
-            }
+            | Command::ChangeCluster(
+                ClusterChange::ReportSpace(..)
+                | ClusterChange::Restore(_)
+                | ClusterChange::Erase(..),
+            ) => features::RESILIENCE,
             Command::WithWebhook(..) | Command::SetDelivery(_) => features::WEBHOOKS,
             Command::OfferSlot(..) => features::SLOT_OFFERS,
             Command::ChangePools(change) => change.features(),

@@ -38,6 +38,7 @@ pub mod capacity;
 pub mod cluster;
 pub mod command;
 pub mod digest;
+pub mod erasure;
 mod fair;
 pub mod features;
 pub mod file_names;

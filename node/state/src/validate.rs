@@ -11,6 +11,7 @@ use crate::cluster::ClusterChange;
 use crate::command::{
     Command, Complete, Fail, RegisterNode, RemoveNode, Revoke, SetNode, SetSettings, Submit,
 };
+use crate::erasure::{ErasureStep, STEP_FILES_MAX};
 use crate::features;
 use crate::fleet::FleetChange;
 use crate::job::{ArtifactRef, JobId};
@@ -190,6 +191,15 @@ fn check_cluster(change: &ClusterChange) -> Result<(), Refusal> {
     match change {
         ClusterChange::Identify { id: 0, .. } => Err(invalid("id", "one above 0", 0)),
         ClusterChange::Identify { .. } | ClusterChange::Restore(_) => Ok(()),
+        ClusterChange::Erase(scope, step) => {
+            length("tenant", scope.tenant.len(), 0..=NAME_BYTES_MAX)?;
+            match &**step {
+                ErasureStep::Begin(_, author) => check_author(author),
+                ErasureStep::AddFiles(files) => count("files", files.len(), 0..=STEP_FILES_MAX),
+                ErasureStep::Cleared(node, _) => check_node("node", *node),
+                ErasureStep::Finish(_) => Ok(()),
+            }
+        }
         ClusterChange::ReportStorage(node, None) | ClusterChange::ReportSpace(node, _) => {
             check_node("node", *node)
         }

@@ -114,6 +114,13 @@ impl Journal {
     pub(super) fn clear(&mut self) {
         (self.end, self.checksum) = (0, 0);
     }
+
+    /// As [`Journal::clear`], and overwrites what earlier records have left.
+    pub(super) fn wipe(&mut self) -> io::Result<()> {
+        self.clear();
+        self.file.write_all_at(&vec![0; BYTES], 0)?;
+        self.file.sync_data()
+    }
 }
 
 /// Makes a record; none where it takes more than there is room for.

@@ -117,6 +117,14 @@ pub fn load(store: &dyn Store) -> Result<LogImage, LoadError> {
     Ok(image)
 }
 
+/// Whether the store still has an entry up to an index. Blocks.
+///
+/// # Errors
+/// When the store fails.
+pub fn has_entry_through(store: &dyn Store, index: u64) -> Result<bool, StoreError> {
+    Ok(!store.keys(Tree::Log, &entry_key(0), &entry_key(index + 1), 1)?.is_empty())
+}
+
 /// Puts an entry into a batch of [`Tree::Log`]. For recovery, which writes without a node; a node has a [`LogWriter`].
 pub fn put_entry(batch: &mut Batch, index: u64, body: &[u8]) {
     set(batch, entry_key(index), body);

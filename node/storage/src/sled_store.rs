@@ -155,6 +155,10 @@ impl Store for SledStore {
         self.database(tree).write(batch)
     }
 
+    fn scrub(&self, tree: Tree) -> Result<(), StoreError> {
+        self.database(tree).scrub()
+    }
+
     fn bytes_on_disk(&self, tree: Tree) -> Result<u64, StoreError> {
         self.database(tree).generation().bytes_on_disk()
     }
@@ -305,12 +309,54 @@ impl Database {
         if writer.pending.is_empty() {
             return Ok(());
         }
+        self.write_pending(writer, generation)
+    }
+
+    fn write_pending(
+        &self,
+        writer: &mut Writer,
+        generation: &Generation,
+    ) -> Result<(), StoreError> {
         let changes = mem::take(&mut writer.pending);
         writer.count = generation.write(&changes, writer.count, writer.sequence)?;
         if let Some(journal) = &mut writer.journal {
             journal.clear();
         }
         self.go_on_anew(writer, generation, &changes)
+    }
+
+    /// Empties the journal, and copies what lives to a new generation. Other writes continue meanwhile.
+    fn scrub(&self) -> Result<(), StoreError> {
+        let mut old = 0;
+        self.writing(|writer, generation| {
+            old = generation.number;
+            if writer.renewal.take().is_some() {
+                self.give_up(old + 1, "its copy may hold erased data, and begins again");
+            }
+            self.take_in(writer, generation)?;
+            if let Some(journal) = &mut writer.journal {
+                journal.wipe().map_err(|error| self.io(&error))?;
+            }
+            writer.look_in = self.begin_anew(writer, old + 1);
+            Ok(())
+        })?;
+
+        // A slice is copied with each batch, so empty ones drive the copy.
+        let mut is_copying = true;
+        while is_copying {
+            self.writing(|writer, generation| {
+                is_copying = writer.renewal.is_some();
+                writer.sequence += 1;
+                self.write_pending(writer, generation)
+            })?;
+        }
+
+        if current::place(&self.directory, old).join("db").exists() {
+            return Err(
+                self.io(&io::Error::other("it could not be rewritten; free some disk space"))
+            );
+        }
+        Ok(())
     }
 
     fn is_due(&self, writer: &Writer, generation: &Generation) -> Result<bool, StoreError> {

@@ -115,6 +115,12 @@ impl Snapshots {
         Stored { place: self.current, _held: held }
     }
 
+    /// Whether an earlier snapshot than the current one is held.
+    pub fn holds_earlier(&self) -> bool {
+        let mut held = self.held.iter().filter(|(_, held)| held.strong_count() > 0);
+        held.any(|(generation, _)| *generation != self.current.generation)
+    }
+
     /// Removes all that is neither current nor held. Blocks.
     ///
     /// # Errors

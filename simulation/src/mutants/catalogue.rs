@@ -147,6 +147,10 @@ const FEATURE_BUGS: &[Entry] = &[
         "the age limit purges the jobs of an old backup as soon as it is restored"),
     feature("overwrite-ignored", FeatureBug::OverwriteIgnored,
         "an upload with overwrite is acknowledged, and its name keeps the older file"),
+    feature("erasure-skips-archive", FeatureBug::ErasureSkipsArchive,
+        "an erasure ends with the tenant's kept results still in the bucket"),
+    feature("erasure-takes-shared-files", FeatureBug::ErasureTakesSharedFiles,
+        "an erasure deletes an image that another tenant's job has too"),
     row("backlog-ages-together", World::Core, Bug::Feature(FeatureBug::BacklogAgesTogether),
         "all jobs of an old batch become due at once, and run before every urgent job"),
 ];

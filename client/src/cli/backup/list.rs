@@ -49,7 +49,7 @@ fn remarks(backup: &StoredBackup) -> String {
 }
 
 /// Asks every permanent member, and returns each backup once, oldest first.
-pub(super) async fn gather(context: &Context) -> Result<(Vec<StoredBackup>, Exit), Failure> {
+pub(crate) async fn gather(context: &Context) -> Result<(Vec<StoredBackup>, Exit), Failure> {
     let members = permanent(&Reader::unconfirmed(context).await?.client.members().await?);
     let lists = join_all(members.iter().map(|member| list_at(context, member))).await;
     let (mut found, mut is_listed, mut failures) = (BTreeMap::new(), false, Vec::new());

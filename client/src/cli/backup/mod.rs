@@ -1,7 +1,7 @@
 //! `atelier backup`: lists and verifies backups, and rehearses a restore.
 
 pub(crate) mod args;
-mod list;
+pub(crate) mod list;
 mod verify;
 
 use crate::cli::connection::context::Context;

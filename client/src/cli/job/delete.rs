@@ -98,7 +98,7 @@ fn verdict(outcome: &DeletedJobs, verb: &str) -> Result<Exit, Failure> {
         (
             &outcome.kept,
             "kept",
-            "a job that was kept when it succeeded may be in the archive, and cannot be deleted",
+            "a job that was kept when it succeeded may be in the archive; only `atelier erase --job ID` deletes it",
         ),
         (
             &outcome.unfinished,

@@ -1,11 +1,12 @@
 //! `atelier job keep`.
 
-use atelier_client::JobId;
+use atelier_client::{ArchiveState, JobId};
 
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::job::JobView;
 use crate::cli::output::json::{Body, Document};
+use crate::cli::output::text::note;
 
 pub(super) async fn run(context: &Context, ids: Vec<JobId>, undo: bool) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
@@ -20,6 +21,11 @@ pub(super) async fn run(context: &Context, ids: Vec<JobId>, undo: bool) -> Resul
             }
             Err(failure) => return Err(failure.hint("retry the command: it is idempotent")),
         }
+    }
+    if undo && changed.iter().any(|it| it.archive == ArchiveState::Archived) {
+        note(
+            "warning: an archived job stays in object storage; `atelier erase --job ID` deletes it",
+        );
     }
     if context.output.is_json() {
         let (total, mut jobs) = (changed.len() as u64, Vec::new());

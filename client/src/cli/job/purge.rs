@@ -26,11 +26,16 @@ pub(crate) async fn purge(context: &Context, args: PurgeArgs) -> Result<Exit, Fa
         return Err(Failure::new(Exit::Usage, what)
             .hint(format!("cancel them first: atelier job cancel --phase {phase}")));
     }
-    let (ids, left) = sorted(&client, args.ids).await?;
+    let (ids, left, has_archived) = sorted(&client, args.ids).await?;
     let wanted = match phases.is_empty() {
         true => ids.len() as u64,
         false => client.job_infos("", &phases, 1, "").await?.total,
     };
+    if has_archived || phases.contains(&Phase::Succeeded) {
+        note(
+            "kept results stay in object storage, and are still served; `atelier erase` deletes them",
+        );
+    }
     if args.dry_run {
         note("dry run: nothing was changed");
         return report(context, wanted, left, true);
@@ -63,16 +68,18 @@ pub(crate) async fn purge(context: &Context, args: PurgeArgs) -> Result<Exit, Fa
     report(context, purged, left, false)
 }
 
-/// Those that are over, and why the others are left.
+/// Returns the jobs that can be purged, why the others cannot, and whether any is archived.
 async fn sorted(
     client: &Client,
     ids: Vec<JobId>,
-) -> Result<(Vec<JobId>, Vec<NotPurgedView>), Failure> {
+) -> Result<(Vec<JobId>, Vec<NotPurgedView>, bool), Failure> {
     let ids: BTreeSet<JobId> = ids.into_iter().collect();
     let look = |id: JobId| async move { (id, client.job_info(id).await) };
     let mut looks = stream::iter(ids.into_iter().map(look)).buffered(LOOKS_MAX);
     let (mut over, mut left) = (Vec::new(), Vec::new());
+    let mut has_archived = false;
     while let Some((id, known)) = looks.next().await {
+        has_archived |= known.as_ref().is_ok_and(|it| it.archive() == ArchiveState::Archived);
         match known {
             Ok(it) if it.phase == Phase::Succeeded && it.archive() == ArchiveState::Pending => {
                 left.push(NotPurgedView::in_phase(id, Phase::Succeeded));
@@ -86,7 +93,7 @@ async fn sorted(
             Err(error) => return Err(error.into()),
         }
     }
-    Ok((over, left))
+    Ok((over, left, has_archived))
 }
 
 /// Tells how many jobs are forgotten, and why each of the others is not.

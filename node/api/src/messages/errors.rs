@@ -561,6 +561,10 @@ crate::message_catalog! {
         "this setting needs feature level {needed}, but the cluster is at level {level}";
     pub(crate) keep_needs_level(needed, level) =
         "keeping results needs feature level {needed}, but the cluster is at level {level}";
+    pub(crate) erase_needs_level(needed, level) =
+        "erasing needs feature level {needed}, but the cluster is at level {level}; upgrade every node";
+    pub(crate) erase_needs_tenant(job) =
+        "job {job} is unknown, or its record is damaged; to erase what is left of it, name its tenant too";
     pub(crate) keep_needs_storage() =
         "this node has no object storage to keep results in; set storage.url on every node";
     pub(crate) stars_need_level(needed, level) =

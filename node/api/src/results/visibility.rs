@@ -4,8 +4,8 @@ use super::Results;
 use crate::auth::tenancy::{is_visible_result, sees_everything};
 use crate::{RequestContext, beside};
 use atelier_artifacts::FetchError;
-use atelier_engine::text_to_image::pictures_of;
-use atelier_state::{CancelCause, Digest, Job, PartialResult};
+use atelier_artifacts::inventory::files_of;
+use atelier_state::Digest;
 use bytes::Bytes;
 use tonic::Status;
 
@@ -68,24 +68,9 @@ impl Results {
         let (state, identity) = (self.replica.state(), context.principal.identity.clone());
         beside(move || {
             let _turn = turn;
-            state.jobs().any(|(_, job)| identity.sees(&job.submit.tenant) && names(job, digest))
+            let mut visible = state.jobs().filter(|(_, job)| identity.sees(&job.submit.tenant));
+            visible.any(|(_, job)| files_of(job).contains(&digest))
         })
         .await
     }
-}
-
-/// Whether a job has a digest as a result, a partial result, an input image or a mask.
-fn names(job: &Job, digest: Digest) -> bool {
-    let is_partial = match job.cancel_cause() {
-        Some(CancelCause::Interrupted(partial) | CancelCause::Skipped { partial, .. }) => {
-            match partial {
-                PartialResult::Images(images) => images.contains(&digest),
-                PartialResult::Preview(preview) => preview == digest,
-            }
-        }
-        _ => false,
-    };
-    is_partial
-        || job.artifacts.iter().any(|artifact| artifact.digest == digest)
-        || pictures_of(&job.submit.kind, &job.submit.parameters).contains(&digest)
 }

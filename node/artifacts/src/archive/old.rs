@@ -1,4 +1,5 @@
-//! Reads the index of the results that were kept below feature level 19. Nothing writes it.
+//! Reads the index of the results that were kept below feature level 19. Only an erasure
+//! changes it.
 //!
 //! ```text
 //!   index/jobs/<job>                     index/images/<digest>
@@ -8,6 +9,8 @@
 //!
 //! All clusters in a bucket share it. The first four name the first writer's object, and the runs
 //! say whose each result is.
+
+mod erase;
 
 use super::tenant_segment;
 use atelier_ports::blobs::{BlobError, BlobStore};
@@ -24,7 +27,7 @@ type Ids = Arc<Vec<JobId>>;
 
 /// One cluster's view of the index of results that were kept below feature level 19.
 ///
-/// From that level on the index does not change, so each listing is made once. Every method fails
+/// From that level on nothing is added to the index, so each listing is made once. Every method fails
 /// only if the storage does, and the caller sets its deadline.
 pub struct OldIndex {
     bucket: Arc<dyn BlobStore>,

@@ -3,7 +3,7 @@
 use atelier_engine::text_to_image::{loras_of, pictures_of};
 use atelier_state::mutants::FeatureBug;
 use atelier_state::registry::{Blob, Version};
-use atelier_state::{Archive, Digest, Job, JobId, Phase, State};
+use atelier_state::{Archive, CancelCause, Digest, Job, JobId, PartialResult, Phase, State};
 use std::fmt;
 
 /// One reason to keep a blob.
@@ -72,6 +72,21 @@ pub fn needs(state: &State) -> impl Iterator<Item = Need> + '_ {
         state.named_digests().map(|it| Need::image(it, Owner::NamedUpload, Care::Replicated));
     let jobs = state.jobs().flat_map(|(_, job)| of_job(job));
     registered(state).chain(catalogs).chain(uploads).chain(jobs)
+}
+
+/// Lists the blobs of the image store that a job names: results, partial results and inputs.
+pub fn files_of(job: &Job) -> Vec<Digest> {
+    let mut files = pictures_of(&job.submit.kind, &job.submit.parameters);
+    files.extend(job.artifacts.iter().map(|artifact| artifact.digest));
+    if let Some(CancelCause::Interrupted(partial) | CancelCause::Skipped { partial, .. }) =
+        job.cancel_cause()
+    {
+        match partial {
+            PartialResult::Images(images) => files.extend(images),
+            PartialResult::Preview(preview) => files.push(preview),
+        }
+    }
+    files
 }
 
 /// The part of [`needs`] that the registry names.

@@ -14,6 +14,7 @@
 
 use atelier_artifacts::tenant_segment;
 use atelier_ports::lineage::{LINEAGE_MARK, base_of, generation_of};
+use atelier_state::erasure::{Erasure, Scope};
 use atelier_state::mutants::FeatureBug;
 use atelier_state::{Job, JobId, LogIndex, State};
 
@@ -56,6 +57,22 @@ impl<'a> Layout<'a> {
         format!("results/{}/{result}/{file}", self.folder)
     }
 
+    /// Returns the `<result>` of an object's name.
+    pub(super) fn result_of<'n>(&self, object: &'n str) -> &'n str {
+        let folder = object.rsplit_once('/').map_or(object, |(folder, _)| folder);
+        folder.splitn(3, '/').last().unwrap_or_default()
+    }
+
+    /// Returns the directory of a tenant's results.
+    pub(super) fn results_of(&self, tenant: &str) -> String {
+        format!("results/{}/{}", self.folder, tenant_segment(tenant))
+    }
+
+    /// Returns the directory of the whole index.
+    pub(super) fn index(&self) -> String {
+        format!("index/{}", self.folder)
+    }
+
     /// Returns the directory that indexes the jobs of a tenant, or of all.
     pub(super) fn jobs(&self, tenant: Option<&str>) -> String {
         match tenant {
@@ -90,6 +107,16 @@ impl Entry {
     /// Whether it is an archived copy of this job.
     pub(super) fn is_of(&self, job: &Job) -> bool {
         self.accepted == job.accepted && self.tenant == tenant_segment(&job.submit.tenant)
+    }
+
+    /// Whether it is in a scope, and was accepted before that scope's erasure.
+    pub(super) fn is_covered(&self, scope: &Scope, erasure: &Erasure) -> bool {
+        let is_earlier = |(is_sibling, generation, accepted)| {
+            is_sibling || (generation, accepted) < (erasure.generation, erasure.begun)
+        };
+        self.tenant == tenant_segment(&scope.tenant)
+            && scope.job.is_none_or(|job| job == self.job)
+            && self.rank.is_some_and(is_earlier)
     }
 }
 

@@ -35,7 +35,8 @@ impl ArchiveService for Archiver {
             let old = self.read(self.old.records(&state, job, tenant), OLD_READ_MAX).await?;
             let first = old.into_iter().chain(new.into_iter().map(|it| it.record)).next();
             let Some(record) = first else { return Ok(None) };
-            self.read_record(record, job, tenant).await.map(Some)
+            let job = self.read_record(record, job, tenant).await?;
+            Ok((!state.is_erased(&job)).then_some(job))
         })
     }
 
@@ -77,7 +78,7 @@ impl ArchiveService for Archiver {
         &'a self,
         tenant: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Arc<[JobId]>, ArchiveError>> {
-        // This reads the whole index. Only released programs call it.
+        // This reads the whole index.
         Box::pin(async move {
             let state = self.state();
             let (old, _) = self.read(self.old.ids(&state, tenant), LIST_MAX).await?;

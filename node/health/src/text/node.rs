@@ -12,6 +12,7 @@ message_catalog! {
     pub check_certificate() = "certificate";
     pub check_backup() = "backup";
     pub check_archive() = "archive";
+    pub check_erasures() = "erasures";
     pub check_webhooks() = "webhooks";
     pub check_engine() = "engine";
     pub check_device() = "device";
@@ -123,6 +124,11 @@ message_catalog! {
     pub fix_archive_level() =
         "upgrade or remove the remaining members; no job is purged while it awaits archiving";
     pub fix_archive_storage() = "set storage.url on every node, and restart them in turn";
+    pub erasure_waits(count, minutes, nodes) =
+        "erasures in progress: {count}; the oldest began {minutes} min ago, and waits for these nodes: {nodes}";
+    pub fix_erasure() =
+        "start or remove these nodes; the log of one that runs gives the cause, such as a bucket that \
+         refuses deletions";
     pub webhooks_current() = "no webhook awaits delivery";
     pub webhook_backlog(count, minutes) =
         "webhooks that await delivery: {count}; the oldest has been due for {minutes} min";

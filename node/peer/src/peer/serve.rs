@@ -27,6 +27,7 @@ use atelier_proto::client::v1::atelier_server::AtelierServer;
 use atelier_proto::client::v1::auth_server::AuthServer;
 use atelier_proto::client::v1::backups_server::BackupsServer;
 use atelier_proto::client::v1::control_nets_server::ControlNetsServer;
+use atelier_proto::client::v1::erasures_server::ErasuresServer;
 use atelier_proto::client::v1::fleet_server::FleetServer;
 use atelier_proto::client::v1::imports_server::ImportsServer;
 use atelier_proto::client::v1::inventory_server::InventoryServer;
@@ -220,6 +221,7 @@ fn routes(
     let regions =
         RegionsServer::from_arc(gateway.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
     let backups = BackupsServer::from_arc(gateway.clone());
+    let erasures = ErasuresServer::from_arc(gateway.clone());
     let fleet = FleetServer::from_arc(gateway.clone());
     let jobs = JobsServer::from_arc(gateway.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
     let pools = PoolsServer::from_arc(gateway.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
@@ -236,8 +238,8 @@ fn routes(
     let clients = Routes::new(clients).add_service(models).add_service(regions).add_service(auth);
     let clients = clients.add_service(backups).add_service(controlnets).add_service(fleet);
     let clients = clients.add_service(inventory).add_service(tokens).add_service(pools);
-    let clients =
-        clients.add_service(jobs).add_service(imports).into_axum_router().merge(inference);
+    let clients = clients.add_service(jobs).add_service(imports).add_service(erasures);
+    let clients = clients.into_axum_router().merge(inference);
     let clients = clients.layer(from_fn(kept_while_read));
     let clients = clients.layer(from_fn_with_state(tracer, traced));
     let reflection = REFLECTION.clone().map_err(StartError::Reflection)?;

@@ -10,6 +10,7 @@ use atelier_codec::command::{
     archive_from_proto, artifact_to_proto, artifacts_from_proto, job, job_bytes, kept,
     submit_from_proto, submit_to_proto, warnings_from_proto, warnings_to_proto,
 };
+use atelier_codec::erasure::erasures_from_proto;
 use atelier_codec::fleet::{fleet_from_proto, fleet_to_proto, usage_from_proto, usage_to_proto};
 use atelier_codec::pools::{
     file_names_from_proto, file_names_to_proto, pool_from_proto, pool_to_proto,
@@ -283,7 +284,10 @@ fn state_from_proto(
     state.auth = Arc::new(auth_from_proto(snapshot.auth.unwrap_or_default())?);
     state.regions = Arc::new(regions_from_proto(snapshot.regions.unwrap_or_default())?);
     state.registry = Arc::new(registry_from_proto(snapshot.registry.unwrap_or_default())?);
-    state.cluster = Arc::new(cluster_from_proto(snapshot.cluster.unwrap_or_default()));
+    let mut cluster = snapshot.cluster.unwrap_or_default();
+    let erasures = erasures_from_proto(std::mem::take(&mut cluster.erasures))?;
+    state.cluster = Arc::new(cluster_from_proto(cluster));
+    Arc::make_mut(&mut state.cluster).erasures = erasures;
     state.fleet = Arc::new(fleet_from_proto(snapshot.fleet.unwrap_or_default()));
     state.pools = decode_all(snapshot.pools, pool_from_proto)?.into_iter().collect();
     state.offers = decode_all(snapshot.offers, |id| job("offers", &id))?.into_iter().collect();

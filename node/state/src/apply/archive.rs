@@ -24,13 +24,21 @@ impl State {
 
     pub(super) fn delete(&mut self, jobs: &[(JobId, LogIndex)]) -> Result<Reply, Refusal> {
         for (id, accepted) in jobs {
-            if !self.job_accepted_at(*id, *accepted)?.can_be_deleted() {
+            let job = self.job_accepted_at(*id, *accepted)?;
+            let is_erased = job.phase.is_terminal() && self.is_erased(job);
+            if !job.can_be_deleted() && !is_erased {
                 let text = format!("job {id}: expected a finished one that is not kept");
                 return Err(Refusal::Invalid(text));
             }
         }
-        // Unlike a purge, the owner's deletion cancels a pending webhook.
-        jobs.iter().for_each(|(id, _)| self.set_webhook(*id, None));
+
+        // Unlike a purge, a deletion waits neither for a webhook nor for the archive.
+        for (id, _) in jobs {
+            self.set_webhook(*id, None);
+            if self.indexed(id).awaits_archiving() {
+                self.change(*id, |job| job.archive = Archive::NotKept);
+            }
+        }
         Ok(self.forget(&Forget { jobs: jobs.iter().map(|(id, _)| *id).collect() }))
     }
 

@@ -24,6 +24,7 @@ impl State {
                 Arc::make_mut(&mut self.cluster).restored_ms = *at_ms;
                 self.repeat_unfinished_webhooks();
             }
+            ClusterChange::Erase(scope, step) => self.erase(index, scope, step)?,
             ClusterChange::ReportSpace(node, space) => {
                 self.node(*node).ok_or(Refusal::UnknownNode)?;
                 self.record_space(*node, *space);

@@ -10,10 +10,11 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     let is_empty = state.setbacks.is_empty()
         && state.pools.values().all(|pool| pool.contents.is_empty() && pool.awaited.is_empty())
         && state.cluster.space.is_empty()
+        && state.cluster.erasures.is_empty()
         && state.file_names.is_empty()
         && state.cluster.restored_ms == 0;
     ensure(state.is_resilient() || is_empty, Invariant::S7, || {
-        "setbacks, awaited workers, file names or disk space below feature level 26".to_owned()
+        "the state has records of feature level 26 below that level".to_owned()
     })?;
 
     for (id, setbacks) in state.setbacks.iter() {

@@ -197,7 +197,8 @@ impl Step<'_> {
             _ => false,
         };
         ensure(is_named, Invariant::S5, || format!("job {id} is gone without Forget"))?;
-        ensure(!job.awaits_archiving(), Invariant::S5, || format!("job {id} is gone unarchived"))?;
+        let may_go = !job.awaits_archiving() || self.before.is_erased(job);
+        ensure(may_go, Invariant::S5, || format!("job {id} is gone unarchived"))?;
         ensure(job.phase.is_terminal(), Invariant::S5, || {
             format!("job {id} was forgotten while {}", job.phase.name())
         })

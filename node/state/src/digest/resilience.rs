@@ -1,6 +1,7 @@
-//! The canonical encoding of setbacks, awaited workers, file names and disk space.
+//! The canonical encoding of setbacks, awaited workers, file names, disk space and erasures.
 
 use super::Encoder;
+use crate::erasure::Erasure;
 use crate::file_names::NamedFile;
 use crate::setbacks::Setbacks;
 use crate::space::Space;
@@ -41,5 +42,14 @@ impl Encoder {
         });
         self.number(state.cluster.restored_ms);
         self.list(state.webhooks.used_ids.iter(), |out, id| out.bytes(&id.to_bytes()));
+
+        self.list(state.cluster.erasures.iter(), |out, (scope, erasure)| {
+            let Erasure { begun, begun_ms, generation, changed, files, cleared } = erasure;
+            out.text(&scope.tenant);
+            out.list(scope.job, |out, job| out.bytes(&job.to_bytes()));
+            out.tags(&[begun.0, *begun_ms, *generation, changed.0]);
+            out.list(files.iter(), |out, file| out.bytes(&file.0));
+            out.list(cleared.iter(), |out, node| out.number(node.0));
+        });
     }
 }

@@ -59,6 +59,8 @@ pub enum FeatureBug {
     CatalogDefaultsCompared,
     RestoredJobsExpire,
     OverwriteIgnored,
+    ErasureSkipsArchive,
+    ErasureTakesSharedFiles,
 }
 
 impl FeatureBug {

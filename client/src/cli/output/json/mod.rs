@@ -73,6 +73,15 @@ pub(crate) enum Body {
         damaged: Vec<String>,
         next: Option<String>,
     },
+    Erasure {
+        outcome: crate::cli::erase::Outcome,
+        tenant: String,
+        job: Option<String>,
+        jobs: u64,
+        kept_jobs: Option<u64>,
+        named_files: u64,
+        backups: Vec<crate::cli::erase::RemainingBackup>,
+    },
     Deleted {
         deleted: Vec<String>,
         kept: Vec<String>,

@@ -3,6 +3,7 @@
 use super::Step;
 use crate::archive::Archive;
 use crate::audit::{Invariant, Violation, ensure};
+use crate::cluster::ClusterChange;
 use crate::command::{Command, Submit, TenantKey};
 use crate::fair::{PRIORITIES, Tags};
 use crate::features;
@@ -302,6 +303,7 @@ impl Step<'_> {
             || is_risen
             || matches!(self.command, Command::SetNode(_) | Command::NoteAct(_))
             || matches!(self.command, Command::ChangePools(_))
+            || matches!(self.command, Command::ChangeCluster(ClusterChange::Erase(..)))
             || matches!(self.command, Command::ChangeFleet(FleetChange::CreateKey(..)));
         ensure(may_act || before.trail == after.trail, Invariant::S8, || {
             format!("the trail changed by {:?}", self.command)

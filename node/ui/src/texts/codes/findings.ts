@@ -12,6 +12,7 @@ export const findings: Record<string, string> = {
   check_certificate: "证书",
   check_backup: "备份",
   check_archive: "归档",
+  check_erasures: "彻底删除",
   check_webhooks: "Webhook 回调",
   check_engine: "引擎",
   check_device: "设备",
@@ -85,6 +86,8 @@ export const findings: Record<string, string> = {
   archive_current: "没有等待归档的任务",
   archive_backlog: "有 {count} 个保留的任务等待归档；最早的一个在 {minutes} 分钟前成功",
   archive_attempt_failed: "最近一次归档失败：{reason}",
+  erasure_waits: "进行中的彻底删除：{count} 项；最早的一项开始于 {minutes} 分钟前，正在等待这些节点：{nodes}",
+  fix_erasure: "请启动或移除这些节点；运行中节点的日志会给出原因，例如存储桶拒绝删除",
   archive_at_limit: "新的保留请求会被拒绝（archive.backlog_max）",
   fix_archive:
     "请修复对象存储，或启动持有图片的节点；归档会自动继续。图片已丢失的任务可用 `atelier job keep --undo ID` 释放",

@@ -1,0 +1,157 @@
+//! Carries out [erasures](atelier_state::erasure).
+//!
+//! | An erasure that… | The leader | Every member |
+//! |---|---|---|
+//! | covers unfinished jobs | cancels them | |
+//! | covers finished jobs | lists their files, and deletes them | |
+//! | covers no job | | clears its log, its files and the archive, and reports that |
+//! | every member has cleared | finishes it | |
+//!
+//! Each step follows from the state alone, so a restart or another leader continues it.
+
+use super::{Shared, Stage};
+use atelier_artifacts::Artifacts;
+use atelier_artifacts::inventory::files_of;
+use atelier_backup::archive::Archiver;
+use atelier_cluster::proposer::Proposer;
+use atelier_ports::maintenance::Upkeep;
+use atelier_ports::view::ViewHandle;
+use atelier_ports::{Clock, Log, RaftStatus};
+use atelier_state::erasure::{Erasure, ErasureStep, STEP_FILES_MAX, Scope};
+use atelier_state::limits::FORGET_JOBS_MAX;
+use atelier_state::{Cancel, CancelCause, Command, Job, LogIndex, Reply, State};
+use futures_util::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Between two rounds that have nothing to do, or must wait.
+const PAUSE: Duration = Duration::from_millis(500);
+/// A member's round walks all jobs and files, so it pauses this many times as long as that took.
+const PAUSE_FACTOR: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+struct Eraser {
+    view: ViewHandle,
+    status: watch::Receiver<RaftStatus>,
+    proposer: Proposer,
+    upkeep: Arc<dyn Upkeep>,
+    artifacts: Arc<Artifacts>,
+    archiver: Option<Arc<Archiver>>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Shared {
+    pub(super) fn start_eraser(&self, archiver: Option<Arc<Archiver>>) {
+        let eraser = Eraser {
+            view: self.log.view_handle(),
+            status: self.log.status(),
+            proposer: self.proposer.clone(),
+            upkeep: self.log.clone(),
+            artifacts: self.artifacts.clone(),
+            archiver,
+            clock: self.outside.clock.clone(),
+        };
+        self.tasks.spawn_loop(Stage::Loops, "eraser", async move {
+            tokio::join!(biased; eraser.lead(), eraser.clear());
+        });
+    }
+}
+
+impl Eraser {
+    async fn lead(&self) {
+        loop {
+            let (state, status) = (self.view.state(), self.status.borrow().clone());
+            let mut has_deleted = false;
+            for (scope, erasure) in state.cluster().erasures.iter().filter(|_| status.is_leader) {
+                let mut members = status.voters.iter().chain(&status.learners);
+                if members.all(|member| erasure.cleared.contains(member)) {
+                    self.propose(Command::erase(scope, ErasureStep::Finish(erasure.changed))).await;
+                } else if erasure.cleared.is_empty() {
+                    has_deleted |= self.delete_jobs(scope).await;
+                }
+            }
+            if !has_deleted {
+                self.clock.sleep(PAUSE).await;
+            }
+        }
+    }
+
+    /// Cancels or deletes some of the covered jobs, and returns whether that made progress.
+    async fn delete_jobs(&self, scope: &Scope) -> bool {
+        let state = self.view.state();
+        let covered = state.jobs_in(scope).filter(|job| state.is_erased(job)).take(FORGET_JOBS_MAX);
+        let (finished, unfinished): (Vec<&Job>, Vec<&Job>) =
+            covered.partition(|job| job.phase.is_terminal());
+
+        let cancel = |job: &&Job| {
+            let reason = CancelCause::Requested.to_stored(state.features());
+            let finished_ms = self.clock.wall_ms();
+            self.propose(Command::Cancel(Cancel { job: job.id(), reason, finished_ms }))
+        };
+        let has_cancelled = join_all(unfinished.iter().map(cancel)).await.contains(&true);
+        if finished.is_empty() {
+            return has_cancelled;
+        }
+
+        let files = Vec::from_iter(finished.iter().flat_map(|job| files_of(job)));
+        for files in files.chunks(STEP_FILES_MAX) {
+            if !self.propose(Command::erase(scope, ErasureStep::AddFiles(files.to_vec()))).await {
+                return false;
+            }
+        }
+        let jobs = finished.iter().map(|job| (job.id(), job.accepted)).collect();
+        self.propose(Command::Delete(jobs)).await
+    }
+
+    async fn clear(&self) {
+        // The erasures for which the log was scrubbed, each with the entry that began it.
+        let mut scrubbed = BTreeMap::new();
+        loop {
+            let begun = self.clock.now();
+            if let Err(error) = self.clear_once(&self.view.state(), &mut scrubbed).await {
+                tracing::warn!(%error, "cannot erase data from this node yet; will retry");
+            }
+            let took = self.clock.now().saturating_sub(begun);
+            self.clock.sleep((took * PAUSE_FACTOR).clamp(PAUSE, PAUSE_MAX)).await;
+        }
+    }
+
+    async fn clear_once(
+        &self,
+        state: &State,
+        scrubbed: &mut BTreeMap<Scope, LogIndex>,
+    ) -> Result<(), String> {
+        let node = self.status.borrow().node;
+        let is_due = |(scope, erasure): &(&Scope, &Erasure)| {
+            !erasure.cleared.contains(&node)
+                && !state.jobs_in(scope).any(|job| state.is_erased(job))
+        };
+        let due = Vec::from_iter(state.cluster().erasures.iter().filter(is_due));
+
+        let files = BTreeSet::from_iter(due.iter().flat_map(|(_, it)| &it.files).copied());
+        let left = self.artifacts.erase(files).await.map_err(|error| error.to_string())?;
+
+        if due.iter().any(|(scope, erasure)| scrubbed.get(*scope) != Some(&erasure.begun)) {
+            self.upkeep.scrub(state.applied()).await?;
+            *scrubbed = due.iter().map(|&(scope, it)| (scope.clone(), it.begun)).collect();
+        }
+
+        for (scope, erasure) in due {
+            let is_swept = self.archiver.iter().all(|it| it.has_erased(scope, erasure.begun));
+            if is_swept && !erasure.files.iter().any(|file| left.contains(file)) {
+                self.propose(Command::erase(scope, ErasureStep::Cleared(node, erasure.changed)))
+                    .await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a command was applied. The next round repeats one that was not.
+    async fn propose(&self, command: Command) -> bool {
+        let Ok((index, Reply::Done)) = self.proposer.propose(command).await else { return false };
+        let mut view = self.view.clone();
+        self.clock.timeout(PAUSE, view.until(|view| view.applied >= index)).await.is_some()
+    }
+}
