@@ -101,6 +101,7 @@ impl S3Blobs {
             credentials: client.credentials().clone(),
             region: settings.signing_region()?.to_owned(),
             url: url.as_str().trim_end_matches('/').to_owned(),
+            has_real_versions: Default::default(),
         };
         let mut runtime = Builder::new_multi_thread();
         let runtime = runtime.worker_threads(THREADS).thread_name("object-storage").enable_all();

@@ -94,6 +94,9 @@ fn hint(code: &str) -> &'static str {
     match code {
         "RequestTimeTooSkewed" => "; correct this machine's clock",
         "AuthorizationHeaderMalformed" => "; check storage.region",
+        "PublicEndpointForbidden" => {
+            "; use the internal endpoint, or your own domain with storage.style = \"custom-domain\""
+        }
         "SecondLevelDomainForbidden" | "PathStyleDomainForbidden" => {
             "; set storage.style = \"virtual-host\""
         }

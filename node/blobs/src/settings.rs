@@ -29,7 +29,8 @@ pub struct StorageSettings {
 /// Where requests name the bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Style {
-    /// Virtual-host style on AWS, and path style with an endpoint or a dot in the bucket's name.
+    /// Virtual-host style on AWS, Alibaba OSS and Tencent COS, and path style elsewhere or with a
+    /// dot in the bucket's name.
     #[default]
     Auto,
     /// `https://host/bucket/name`.
@@ -123,7 +124,9 @@ impl StorageSettings {
         };
         let is_in_host = match self.style {
             // A wildcard certificate covers only one label.
-            Style::Auto => self.endpoint.is_empty() && !bucket.contains('.'),
+            Style::Auto => {
+                (self.endpoint.is_empty() || refuses_path_style(&url)) && !bucket.contains('.')
+            }
             Style::Path => false,
             Style::VirtualHost => true,
             Style::CustomDomain if self.endpoint.is_empty() => {
@@ -161,6 +164,13 @@ impl Location {
         }
         Ok(Location::Bucket(Bucket { name: name.to_owned(), prefix: prefix.to_owned() }))
     }
+}
+
+/// Recognises OSS and COS. Other hosts in their domains, such as load balancers, may lead to MinIO.
+fn refuses_path_style(endpoint: &Url) -> bool {
+    let host = endpoint.domain().unwrap_or_default();
+    host.ends_with(".aliyuncs.com") && host.contains("oss-")
+        || host.ends_with(".myqcloud.com") && host.starts_with("cos")
 }
 
 fn parse_endpoint(text: &str) -> Result<Url, ConfigError> {

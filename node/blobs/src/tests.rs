@@ -212,7 +212,8 @@ async fn mock_store(directory: &Path, status: u16, body: &'static str) -> Arc<dy
     scripted_store(directory, move |request| (status, body.replace("REQUEST", request))).await
 }
 
-/// Opens a store on a versioned bucket whose server responds as `respond` says.
+/// Opens a store whose server responds as `respond` says. Each response names a version, unless its
+/// body is `UNVERSIONED`.
 async fn scripted_store(
     directory: &Path,
     mut respond: impl FnMut(&str) -> (u16, String) + Send + 'static,
@@ -224,10 +225,8 @@ async fn scripted_store(
             let (mut stream, mut request) = (BufReader::new(stream), String::new());
             while stream.read_line(&mut request).await.expect("a request") > 2 {}
             let (status, body) = respond(&request);
-            let head = format!(
-                "connection: close\r\nx-amz-version-id: 7\r\ncontent-length: {}",
-                body.len()
-            );
+            let version = if body == "UNVERSIONED" { "" } else { "x-amz-version-id: 7\r\n" };
+            let head = format!("connection: close\r\n{version}content-length: {}", body.len());
             let response = format!("HTTP/1.1 {status} X\r\n{head}\r\n\r\n{body}");
             stream.write_all(response.as_bytes()).await.expect("sent");
             let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
@@ -287,6 +286,61 @@ async fn a_versioned_bucket_keeps_deleted_objects_unless_a_rule_expires_them() {
     let store = mock_store(directory.path(), 200, rules).await;
     store.put("a", "x".into()).await.expect("stored");
     assert!(store.keeps_deleted("results").await && !store.keeps_deleted("backups/studio").await);
+}
+
+#[tokio::test]
+async fn a_version_that_only_a_write_names_keeps_nothing() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let store = scripted_store(directory.path(), |request| {
+        (200, if request.starts_with("PUT") { "" } else { "UNVERSIONED" }.to_owned())
+    });
+    let store = store.await;
+    for name in ["a", "b"] {
+        store.put(name, "x".into()).await.expect("stored");
+        assert!(!store.keeps_deleted("backups").await);
+    }
+}
+
+/// Lists `a/1` to `a/5` in pages of two, as a service that knows only markers.
+fn list_by_marker(request: &str) -> (u16, String) {
+    let marker = request.split_once("marker=a%2F").map_or("0", |(_, rest)| &rest[..1]);
+    let first = marker.parse::<u32>().expect("a digit") + 1;
+    let keys = (first..=5).take(2);
+    let keys = keys.map(|key| format!("<Contents><Key>a/{key}</Key><Size>1</Size></Contents>"));
+    let more = format!("<IsTruncated>{}</IsTruncated>", first < 4);
+    (200, format!("<ListBucketResult>{more}{}</ListBucketResult>", String::from_iter(keys)))
+}
+
+#[tokio::test]
+async fn a_service_that_ignores_or_refuses_list_objects_v2_is_listed_by_marker() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    for refuses in [false, true] {
+        let store = scripted_store(directory.path(), move |request| {
+            match refuses && request.contains("list-type") {
+                true => (501, "<Error><Code>NotImplemented</Code></Error>".to_owned()),
+                false => list_by_marker(request),
+            }
+        });
+        let store = store.await;
+        assert_eq!(names(&*store, "a").await, ["a/1", "a/2", "a/3", "a/4", "a/5"]);
+        assert_eq!(store.list_page("a", "a/3", 2).await.expect("listed"), ["a/4", "a/5"]);
+    }
+}
+
+#[tokio::test]
+async fn a_listing_that_does_not_advance_fails() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let store = scripted_store(directory.path(), |_| list_by_marker("")).await;
+    let error = store.list("a").await.expect_err("the marker is ignored");
+    assert!(error.detail.contains("repeats a page"), "{error}");
+}
+
+#[tokio::test]
+async fn a_forbidden_public_endpoint_has_its_remedy() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let body = "<Error><Code>PublicEndpointForbidden</Code></Error>";
+    let error = mock_store(directory.path(), 400, body).await.get("a").await.expect_err("refused");
+    assert!(error.detail.contains("use the internal endpoint"), "{error}");
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@ use reqwest::Method;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use serde::Deserialize;
 use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The most keys that S3 lists in one response.
@@ -30,6 +31,8 @@ pub(super) struct Signed {
     pub(super) region: String,
     /// The bucket's URL, without a final `/`.
     pub(super) url: String,
+    /// Whether a version that a write was given is also seen by a read.
+    pub(super) has_real_versions: Arc<OnceLock<bool>>,
 }
 
 /// A listing, or one page of it.
@@ -43,6 +46,7 @@ pub(super) struct Listing {
     /// Required, so that a web server's page is not taken for an empty bucket.
     is_truncated: bool,
     next_continuation_token: Option<String>,
+    next_marker: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -77,8 +81,18 @@ impl Signed {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
         }
 
-        let response = self.send(request, &encode(key, "/")).await?;
-        Ok(response.headers().get("x-amz-version-id").is_some_and(|version| version != "null"))
+        let path = encode(key, "/");
+        if !has_version(&self.send(request, &path).await?) {
+            return Ok(false);
+        }
+
+        // Cloudflare R2 keeps no versions, but names one for each write.
+        if self.has_real_versions.get().is_none()
+            && let Ok(read) = self.send(HttpRequest::new(Bytes::new().into()), &path).await
+        {
+            self.has_real_versions.get_or_init(|| has_version(&read));
+        }
+        Ok(self.has_real_versions.get() != Some(&false))
     }
 
     /// Lists the keys that begin with `prefix`. With `is_shallow`, deeper ones are given as folders.
@@ -92,7 +106,7 @@ impl Signed {
         let first = format!("?list-type=2&prefix={}{delimiter}", encode(prefix, ""));
         let (mut all, mut query) = (Listing::default(), first.clone());
         loop {
-            let (page, more) = self.read_listing(&query, page_timeout).await?;
+            let (page, more) = self.read_listing(&query, "", page_timeout).await?;
             all.contents.extend(page.contents);
             all.common_prefixes.extend(page.common_prefixes);
             let Some(more) = more else { return Ok(all) };
@@ -122,7 +136,7 @@ impl Signed {
                 && key.strip_prefix(prefix).is_some_and(|it| check_name(it).is_ok())
         };
         loop {
-            let (page, more) = self.read_listing(&query, page_timeout).await?;
+            let (page, more) = self.read_listing(&query, after, page_timeout).await?;
             keys.extend(page.contents.into_iter().map(|it| it.key).filter(is_wanted));
             match more.filter(|_| keys.len() < limit) {
                 Some(more) => query = format!("{first}{more}"),
@@ -132,21 +146,39 @@ impl Signed {
     }
 
     /// Returns one page of a listing and, unless it is the last, the parameter for the next one.
+    ///
+    /// A service without ListObjectsV2 continues from a marker, which skips the keys up to `after`.
     async fn read_listing(
         &self,
         query: &str,
+        after: &str,
         timeout: Duration,
     ) -> Result<(Listing, Option<String>), Failure> {
-        let xml = within(timeout, self.get(query)).await??;
+        let xml = match within(timeout, self.get(query)).await? {
+            Err((_, detail)) if detail.starts_with("NotImplemented") => {
+                within(timeout, self.get(&query.replace("list-type=2&", ""))).await??
+            }
+            xml => xml?,
+        };
         let invalid = |why| (BlobFault::Other, format!("the listing is invalid: {why}"));
         let mut page: Listing =
             quick_xml::de::from_str(&xml).map_err(|error| invalid(error.to_string()))?;
         if !page.is_truncated {
             return Ok((page, None));
         }
-        let token = page.next_continuation_token.take().filter(|token| !token.is_empty());
-        let token = token.ok_or_else(|| invalid("it has no continuation token".to_owned()))?;
-        Ok((page, Some(format!("&continuation-token={}", encode(&token, "")))))
+
+        let more = match page.next_continuation_token.take().filter(|token| !token.is_empty()) {
+            Some(token) => format!("&continuation-token={}", encode(&token, "")),
+            None => {
+                let last = page.contents.last().map(|object| object.key.as_str());
+                let marker = page.next_marker.as_deref().max(last).unwrap_or_default();
+                format!("&marker={}", encode(marker.max(after), ""))
+            }
+        };
+        if query.ends_with(&more) {
+            return Err(invalid("the service repeats a page".to_owned()));
+        }
+        Ok((page, Some(more)))
     }
 
     /// Whether a lifecycle rule expires the old versions of the keys that begin with `prefix`.
@@ -180,6 +212,10 @@ impl Signed {
             }
         }
     }
+}
+
+fn has_version(response: &HttpResponse) -> bool {
+    response.headers().get("x-amz-version-id").is_some_and(|version| version != "null")
 }
 
 async fn text_of(response: HttpResponse) -> Result<String, Failure> {

@@ -60,7 +60,7 @@ pub(super) const FIELDS: &[Field] = &[
         value_of(STYLES),
         name_of(STYLES),
         "Whether requests name the bucket in the path or in the host. auto is virtual-host on\n\
-         AWS and path with an endpoint. Alibaba OSS and Tencent COS need virtual-host.\n\
+         AWS, Alibaba OSS and Tencent COS, and path elsewhere.\n\
          custom-domain means that the endpoint is a domain of the bucket itself."
     ),
     storage!(
