@@ -146,7 +146,13 @@ impl Client {
             rpc.submit_workflow(convert::with_traceparent(request, traceparent)).await
         };
         let kind = Kind::Submit(request.get_job_id());
-        convert::accepted(&self.call(kind, &POOLS, send, message).await?)
+
+        // A graph may contain images, and then takes as long to send as a file.
+        let reply = match message.workflow.len() {
+            ..=CHUNK_BYTES => self.call(kind, &POOLS, send, message).await?,
+            bytes => self.send_file(kind, &POOLS, send, (message, bytes)).await?,
+        };
+        convert::accepted(&reply)
     }
 
     /// Returns whether the cluster confirms that it has no such ComfyUI pool, or none at all.
