@@ -48,7 +48,7 @@ pub struct ImportedParameters {
 
 impl Client {
     /// Reads the parameters in a PNG, JPEG or WebP from Atelier, ComfyUI or another tool. Returns
-    /// `None` if it has none. The file is not stored.
+    /// `None` if it has none that can be read. The file is not stored.
     ///
     /// # Errors
     /// - [`Error::Invalid`]: the file or its metadata is above a limit.
@@ -57,6 +57,15 @@ impl Client {
         &self,
         file: impl Into<Bytes>,
     ) -> Result<Option<ImportedParameters>, Error> {
+        Ok(self.import_parameters_or_reason(file).await?.ok())
+    }
+
+    /// As [`Client::import_parameters`], with its errors. Without parameters, it returns why the
+    /// file's metadata was not read, such as an unknown format, or `None` if there is no metadata.
+    pub async fn import_parameters_or_reason(
+        &self,
+        file: impl Into<Bytes>,
+    ) -> Result<Result<ImportedParameters, Option<Warning>>, Error> {
         let service =
             Service::new(ImportsClient::new).if_missing(TooOld::HttpOnly("import parameters"));
         let send = async |rpc: &mut ImportsClient<Line>, request: Request<Vec<_>>| {
@@ -68,13 +77,15 @@ impl Client {
     }
 }
 
-fn convert(reply: wire::ImportedParameters) -> Option<ImportedParameters> {
-    let image = reply.text_to_image?;
+fn convert(reply: wire::ImportedParameters) -> Result<ImportedParameters, Option<Warning>> {
+    let warning = |wire::Warning { code, field, message }| Warning { code, field, message };
+    let mut warnings = reply.warnings.into_iter().map(warning);
+    let image = reply.text_to_image.ok_or_else(|| warnings.next())?;
+
     let options = options::values(&image).into_iter();
     let options = options.map(|(name, value)| (name, options::text_of(&value))).collect();
     let (guidance, negative) = image.guidance.map(|it| (it.scale, it.negative_prompt)).unzip();
-    let warning = |wire::Warning { code, field, message }| Warning { code, field, message };
-    Some(ImportedParameters {
+    Ok(ImportedParameters {
         prompt: image.prompt,
         negative_prompt: negative.unwrap_or_default(),
         width: image.width,
@@ -90,6 +101,6 @@ fn convert(reply: wire::ImportedParameters) -> Option<ImportedParameters> {
             .collect(),
         options,
         needs: reply.needs,
-        warnings: reply.warnings.into_iter().map(warning).collect(),
+        warnings: warnings.collect(),
     })
 }

@@ -1,4 +1,5 @@
 import PIL.Image
+import PIL.PngImagePlugin
 import pytest
 
 import atelier_client as atelier
@@ -23,3 +24,11 @@ def test_an_import_warns_of_what_it_lost_and_lists_loras_by_name(client):
 def test_an_image_without_parameters_is_an_error(client):
     with pytest.raises(atelier.InvalidRequestError, match="no generation parameters"):
         client.import_parameters(PIL.Image.new("RGB", (64, 64)))
+
+
+def test_an_unknown_format_is_told_from_no_metadata(client, tmp_path):
+    texts = PIL.PngImagePlugin.PngInfo()
+    texts.add_text("Comment", '{"prompt": "a fox", "uc": "blurry"}')
+    PIL.Image.new("RGB", (64, 64)).save(tmp_path / "fox.png", pnginfo=texts)
+    with pytest.raises(atelier.InvalidRequestError, match="unknown format"):
+        client.import_parameters(tmp_path / "fox.png")

@@ -181,11 +181,19 @@ pub fn user_comment(file: &[u8]) -> Result<Option<String>, TextTooLong> {
     if let Some(text) = limited(comment)?.strip_prefix(b"ASCII\0\0\0") {
         return Ok(Some(String::from_utf8_lossy(text).into_owned()));
     }
+    let Some(text) = comment.strip_prefix(b"UNICODE\0") else {
+        // ComfyUI's SaveImagePlus writes JSON without naming an encoding.
+        return Ok(comment.starts_with(b"{").then(|| terminated(comment)));
+    };
+
+    // Civitai's byte order is not that of its header. The high byte of ASCII is zero.
+    let pairs = text.as_chunks::<2>().0;
+    let zeros = |at: usize| pairs.iter().filter(|pair| pair[at] == 0).count();
+    let is_little_endian =
+        if zeros(0) == zeros(1) { is_little_endian } else { zeros(1) > zeros(0) };
     let unit = if is_little_endian { u16::from_le_bytes } else { u16::from_be_bytes };
-    Ok(comment.strip_prefix(b"UNICODE\0").map(|text| {
-        let units = text.as_chunks::<2>().0.iter().map(|pair| unit(*pair));
-        char::decode_utf16(units).map(|it| it.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
-    }))
+    let chars = char::decode_utf16(pairs.iter().map(|pair| unit(*pair)));
+    Ok(Some(chars.map(|it| it.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()))
 }
 
 /// Reads two directories and no others: they may overlap, so listing all entries is quadratic.

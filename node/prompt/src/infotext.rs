@@ -203,17 +203,21 @@ pub fn read(text: &str) -> Map<String, Value> {
     found
 }
 
-/// Reads `Steps: 9, Model: z`; a value with a separator is a JSON string. Stops at the first
-/// pair above the limit.
+/// Reads `Steps: 9, Model: z`; a value with a separator is JSON. Stops at the first pair
+/// above the limit.
 fn pairs_of(line: &str) -> Vec<(String, String)> {
     let (mut pairs, mut rest) = (Vec::new(), line);
     while pairs.len() <= PAIRS_MAX
         && let Some((name, behind)) = rest.split_once(':')
     {
         let behind = behind.trim_start();
-        let mut quoted = serde_json::Deserializer::from_str(behind).into_iter::<String>();
+        let mut quoted = serde_json::Deserializer::from_str(behind).into_iter::<Value>();
         let (value, next) = match quoted.next() {
-            Some(Ok(text)) => (text, &behind[quoted.byte_offset()..]),
+            Some(Ok(Value::String(text))) => (text, &behind[quoted.byte_offset()..]),
+            Some(Ok(Value::Array(_) | Value::Object(_))) => {
+                let (json, next) = behind.split_at(quoted.byte_offset());
+                (json.to_owned(), next)
+            }
             _ => {
                 let (value, next) = behind.split_once(',').unwrap_or((behind, ""));
                 (value.trim().to_owned(), next)

@@ -137,6 +137,12 @@ async fn flags_override_an_import_and_what_it_lacks_is_said() {
     fs::write(&plain, atelier_imaging::to_png(&pixels)).unwrap();
     let (code, said) = from(text(&plain), &[]);
     assert!(code == Some(2) && said.contains("has no generation parameters"), "{said}");
+    let foreign = atelier_prompt::embed::in_png(&atelier_imaging::to_png(&pixels), "{\"cfg\": 4}");
+    fs::write(&plain, foreign).unwrap();
+    let (code, said) = from(text(&plain), &[]);
+    assert!(code == Some(2) && said.contains("has an unknown format"), "{said}");
+    let (code, said) = from("template.png", &["--steps", "1"]);
+    assert!(code == Some(0) && !said.contains("requested"), "{said}");
 
     let copied = "a fox\nSteps: 2, Sampler: Euler, Seed: 7";
     let (code, said) = generate(&cluster, &[copied, "--steps", "1"], &output);

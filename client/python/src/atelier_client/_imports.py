@@ -34,6 +34,8 @@ def request_body(image: ImageInput) -> bytes:
 def from_response(data: dict[str, Any]) -> ImportedParameters:
     """Converts the response, and issues its warnings."""
     if "request" not in data:
+        if data.get("warnings"):
+            raise InvalidRequestError(data["warnings"][0]["message"])
         raise InvalidRequestError(
             "the image has no generation parameters; pass the file that the tool saved, since "
             "editors and websites remove the metadata"

@@ -18,12 +18,14 @@ pub(super) async fn fill(
     options: &mut JobOptions,
 ) -> Result<String, Failure> {
     let usage = |what: &str| Failure::new(Exit::Usage, format!("{} {what}", path.display()));
-    let Some(found) = client.import_parameters(inputs::read(path)?).await? else {
-        return Err(usage("has no generation parameters").hint(
+    let found = client.import_parameters_or_reason(inputs::read(path)?).await?;
+    let found = found.map_err(|reason| match reason {
+        Some(reason) => usage(&format!("cannot be imported: {}", reason.message)),
+        None => usage("has no generation parameters").hint(
             "use the file that the tool saved, since editors and websites remove the metadata, \
              and this program writes it only with --metadata; for img2img, use --image",
-        ));
-    };
+        ),
+    })?;
     found.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
     let missing = missing_flags(&found, options);
     if !missing.is_empty() {

@@ -29,6 +29,8 @@ const OUTPUTS_MAX: usize = 16;
 const SINGLE_STEP: [&str; 3] = ["euler", "euler_ancestral", "lcm"];
 /// What ComfyUI's tokenizer reads as one token, besides `<|name|>`.
 const SPECIAL_TOKENS: [&str; 3] = ["think>", "tool_call>", "tool_response>"];
+/// What a saver writes for a prompt that is not wired to it. For such a seed it writes 0.
+pub(super) const PLACEHOLDER: &str = "unknown";
 
 /// A sampler's inputs, and their keys in the webui's text.
 const SAVED_SETTINGS: [(&str, &str); 6] = [
@@ -45,6 +47,8 @@ pub(super) struct Reading {
     recipe: Recipe,
     /// Whether every node on the way was understood.
     is_understood: bool,
+    /// The keys of the webui's text whose values the graph states.
+    stated: Vec<&'static str>,
     /// The inputs that could not be evaluated.
     unread: BTreeSet<String>,
     /// How likely this output is the image: by its size, then by whether it was saved.
@@ -62,12 +66,18 @@ impl Reading {
     /// Takes what the graph does not tell from the webui's text, which some savers write too. It
     /// has what unknown nodes have computed, such as a prompt from wildcards.
     pub(super) fn complete_from(&mut self, text: &str) {
-        if self.is_understood && self.unread.is_empty() {
+        let pairs = infotext::read(text);
+        let saved = |key: &str| pairs.get(key).and_then(Value::as_str).unwrap_or_default();
+        if self.is_understood && self.unread.is_empty() || saved("Prompt") == PLACEHOLDER {
             return;
         }
-        let pairs = infotext::read(text);
-        let get = |key: &str| pairs.get(key).and_then(Value::as_str).filter(|it| !it.is_empty());
-        let (prompt, loras) = without_loras(get("Prompt").unwrap_or_default());
+
+        let get = |key: &str| {
+            let is_placeholder = ["", PLACEHOLDER, "0"].contains(&saved(key));
+            (!is_placeholder && !self.stated.contains(&key)).then(|| saved(key))
+        };
+        let (prompt, loras) = without_loras(saved("Prompt"));
+        let prompt = get("Prompt").map(|_| prompt).unwrap_or_default();
         let negative = get("Negative prompt").unwrap_or_default();
         let own = [&mut self.recipe.prompt, &mut self.recipe.negative];
         for (own, saved) in own.into_iter().zip([prompt.as_str(), negative]) {
@@ -172,7 +182,20 @@ fn read_output<'a>(graph: &Graph<'a>, output: Node<'a>, own_size: Option<Size>) 
     recipe.warn_of(graph.other_files(output), messages::import_settings_lost);
     let fit = path.size.zip(own_size).map_or(1, |(size, own)| 2 * u8::from(size == own));
     let (rank, nodes) = ((fit, is_save(output)), path.nodes.len());
-    Some(Reading { recipe, is_understood, unread, rank, nodes })
+    Some(Reading { recipe, is_understood, stated: stated_keys(&first.pass), unread, rank, nodes })
+}
+
+fn stated_keys(pass: &Pass<'_>) -> Vec<&'static str> {
+    let keys = [
+        ("Prompt", pass.prompt.is_exact),
+        ("Negative prompt", pass.negative.is_exact),
+        ("Seed", pass.is_seed_exact),
+        ("Steps", pass.steps.is_some()),
+        ("CFG scale", pass.cfg_scale.is_some()),
+        ("Sampler", pass.sampler.is_some()),
+        ("Schedule type", pass.scheduler.is_some()),
+    ];
+    keys.into_iter().filter(|key| key.1).map(|key| key.0).collect()
 }
 
 /// Returns the size of the first of two passes, if need be from that of the second.

@@ -1,4 +1,4 @@
-//! Translates the metadata of SwarmUI, InvokeAI and stable-diffusion.cpp.
+//! Translates the metadata of SwarmUI, InvokeAI, Civitai and stable-diffusion.cpp.
 
 use super::recipe::{Recipe, Size, is_true, number_of, parse_size, size_of, text_of, whole_of};
 use crate::messages::image_parameters as messages;
@@ -15,6 +15,8 @@ const INVOKEAI_KEYS: &str = "positive_prompt negative_prompt steps scheduler cfg
     height model strength loras generation_mode init_image app_version rand_device vae \
     qwen3_encoder qwen3_source z_image_seed_variance_strength \
     z_image_seed_variance_randomize_percent";
+const CIVITAI_KEYS: &str = "prompt negativePrompt steps sampler cfgScale seed width height \
+    aspectRatio quantity workflow disablePoi";
 const SDCPP_KEYS: &str = "Prompt,Negative prompt,Steps,CFG scale,Guidance,Eta,Seed,Size,Size-1,\
     Size-2,Model,RNG,Sampler RNG,Sampler,TE,Unet,VAE,Version,Hires upscale,Hires scale,\
     Hires resize,Hires resize-1,Hires resize-2,Hires steps,Denoising strength";
@@ -83,6 +85,19 @@ pub(super) fn invokeai(found: &Value, own_size: Option<Size>) -> Recipe {
     recipe.set("RNG", Some("CPU"));
     recipe.warn(messages::import_tool_differs("InvokeAI"));
     recipe.warn_of(other_keys(found, INVOKEAI_KEYS), messages::import_settings_lost);
+    recipe
+}
+
+/// Reads the `extraMetadata` of an image that Civitai has upscaled, which describes the original.
+pub(super) fn civitai(found: &Value, own_size: Option<Size>) -> Recipe {
+    let mut recipe = Recipe::default();
+    recipe.prompt = text_of(&found["prompt"]).unwrap_or_default();
+    recipe.negative = text_of(&found["negativePrompt"]).unwrap_or_default();
+    recipe.set("Steps", whole_of(&found["steps"]));
+    let names = (text_of(&found["sampler"]), None);
+    recipe.set_sampling(names, number_of(&found["cfgScale"]), whole_of(&found["seed"]));
+    recipe.set_size("Size", size_of(&found["width"], &found["height"]).or(own_size));
+    recipe.warn_of(other_keys(found, CIVITAI_KEYS), messages::import_settings_lost);
     recipe
 }
 

@@ -18,6 +18,8 @@ pub(super) const VALUES_MAX: usize = 50_000;
 pub(super) const GRAPH: &str = "prompt";
 /// The keyword of InvokeAI's JSON.
 pub(super) const INVOKEAI: &str = "invokeai_metadata";
+/// Where NovelAI, old versions of InvokeAI and others store JSON that is not read.
+const UNREAD_KEYWORDS: [&str; 4] = ["Comment", "Dream", "generation_data", "workflow"];
 
 /// The generation parameters of an image.
 #[derive(Debug, Default)]
@@ -33,6 +35,8 @@ pub struct ImageParameters {
     pub(super) size: Option<Size>,
     /// Whether only a part of an input image was regenerated.
     pub(super) has_mask: bool,
+    /// Whether the file has a generator's metadata, even if none of it was understood.
+    pub(super) has_metadata: bool,
 }
 
 impl From<Recipe> for ImageParameters {
@@ -70,8 +74,15 @@ pub fn read(file: &[u8]) -> Result<ImageParameters, Message> {
         (None, None) => of_graph()?.map(|it| it.into_recipe().into()).unwrap_or_default(),
     };
     let items = [(KEYWORD, own), (GRAPH, graph.unwrap_or_default()), (INVOKEAI, invokeai)];
-    let items = items.into_iter().filter_map(|(key, text)| Some((key, text?))).collect();
-    within_limits(ImageParameters { items, size, ..found })
+    let items: BTreeMap<_, _> =
+        items.into_iter().filter_map(|(key, text)| Some((key, text?))).collect();
+
+    // A comment in prose may come from a camera or an editor.
+    let is_json = |text: &String| text.starts_with(['{', '"']);
+    let mut unread = UNREAD_KEYWORDS.iter().filter_map(|keyword| png_text(file, keyword).ok()?);
+    let has_metadata =
+        items.contains_key(GRAPH) || items.values().any(is_json) || unread.any(|it| is_json(&it));
+    within_limits(ImageParameters { items, size, has_metadata, ..found })
 }
 
 /// Reads parameters that were copied as text.
@@ -106,10 +117,18 @@ fn translate(text: &str, size: Option<Size>) -> Result<ImageParameters, Message>
         }
     }
     let json = parse(KEYWORD, text)?;
+    // SaveImagePlus wraps the graph. A node may have the same id.
+    let wrapped = json.get(GRAPH).filter(|inner| inner["class_type"].is_null());
     let recipe = match &json["sui_image_params"] {
         found @ Value::Object(_) => Some(other_tools::swarmui(found, size)),
         _ if json["positive_prompt"].is_string() => Some(other_tools::invokeai(&json, size)),
-        _ => graph_of(&json, size)?.map(comfyui::Reading::into_recipe),
+        _ => match graph_of(wrapped.unwrap_or(&json), size)? {
+            Some(reading) => Some(reading.into_recipe()),
+            None => {
+                let extra = parse(KEYWORD, json["extraMetadata"].as_str().unwrap_or_default())?;
+                extra.is_object().then(|| other_tools::civitai(&extra, size))
+            }
+        },
     };
     let unchanged = || ImageParameters { text: text.to_owned(), ..ImageParameters::default() };
     Ok(recipe.map_or_else(unchanged, ImageParameters::from))

@@ -1,11 +1,12 @@
 //! Turns an image's parameters into a request of the native API, as far as a job can have them.
 
+use super::comfyui::PLACEHOLDER;
 use super::recipe::{Size, fitted, listed, parse_size, shortened};
 use super::{ImageParameters, ReusedParameters};
 use crate::messages::{Message, image_parameters as messages, warning};
 use atelier_prompt::options::{self, GUIDANCE_MAX, Group, SAMPLERS, SCHEDULERS};
 use atelier_prompt::options::{STEPS_MAX, STRENGTH_MIN};
-use atelier_prompt::without_loras;
+use atelier_prompt::{escaped, parse, without_loras};
 use atelier_proto::client::v1 as wire;
 
 /// The pairs that are read here, besides those of the named options.
@@ -27,10 +28,19 @@ pub(super) fn of(
     pairs: &ReusedParameters,
     takes_guidance: bool,
 ) -> wire::ImportedParameters {
+    let nothing = |reason: Option<Message>| wire::ImportedParameters {
+        warnings: Vec::from_iter(reason.map(|reason| warning("", reason))),
+        ..Default::default()
+    };
     if ["Steps", "Seed", "Sampler"].iter().all(|key| pairs.get(key).is_none()) {
-        return wire::ImportedParameters::default();
+        return nothing(found.has_metadata.then(messages::import_format_unknown));
     }
+    if pairs.get("Prompt") == Some(PLACEHOLDER) && pairs.get("Version") == Some("ComfyUI") {
+        return nothing(Some(messages::import_only_placeholders()));
+    }
+
     let (prompt, loras) = without_loras(pairs.get("Prompt").unwrap_or_default());
+    let prompt = as_typed(&prompt);
     let image = wire::TextToImage { prompt, loras, images: 1, ..Default::default() };
     let mut builder = Builder { pairs, image, warnings: found.warnings };
     let has_seed = builder.read_basics(found.size);
@@ -55,6 +65,14 @@ pub(super) fn of(
         needs: needs.iter().filter(|need| need.1).map(|need| need.0.to_owned()).collect(),
         warnings: warnings.into_iter().map(|message| warning("", message)).collect(),
     }
+}
+
+/// Removes the group that keeps the white space at a prompt's ends, if a request does not need it.
+fn as_typed(source: &str) -> String {
+    let text_of = |source: &str| parse(source).ok().map(|prompt| prompt.text);
+    let is_needless =
+        |text: &String| escaped(text) == source && text_of(text).as_ref() == Some(text);
+    text_of(source).filter(is_needless).unwrap_or_else(|| source.to_owned())
 }
 
 impl Builder<'_> {
@@ -89,7 +107,7 @@ impl Builder<'_> {
         let mut guidance = wire::Guidance::default();
         if cfg_scale > 1.0 && takes_guidance {
             guidance.scale = (cfg_scale - 1.0) as f32;
-            negative.clone_into(&mut guidance.negative_prompt);
+            guidance.negative_prompt = as_typed(negative);
         } else if cfg_scale > 1.0 {
             self.warnings.push(messages::import_guidance_ignored(cfg_scale));
         }

@@ -12,8 +12,18 @@ use serde_json::{Map, Value};
 /// Entries of a list of hashes that are compared; far more than a job can use.
 const HASHES_MAX: usize = 32;
 /// Pairs that need no field of their own.
-const INFORMATIVE: [&str; 6] =
-    ["Size", "Model", "Model hash", "Lora hashes", "Version", "Hires resize"];
+const INFORMATIVE: [&str; 8] = [
+    "Size",
+    "Model",
+    "Model hash",
+    "Lora hashes",
+    "Version",
+    "Hires resize",
+    "Created Date",
+    "Civitai metadata",
+];
+/// What follows a model's family in the name of a published file.
+const FILE_SUFFIXES: [&str; 6] = [".", "bf16", "fp", "int8", "nvfp4", "q"];
 /// Pairs that describe a ControlNet unit begin so. A request must bring the unit, with its image.
 const OF_UNIT: [&str; 2] = ["ControlNet", "Canny"];
 
@@ -67,7 +77,6 @@ impl ReusedParameters {
     /// As [`ReusedParameters::is_guided_on_purpose`], for a model's label. Other tools name only
     /// their file, such as `z_image_turbo_bf16.safetensors`.
     pub(super) fn is_guided_for(&self, model: &str) -> bool {
-        let folded = |name: &str| name.to_ascii_lowercase().replace([' ', '_', '-'], "");
         let is_own = match self.get("Model hash") {
             Some(hash) => hash == label::hash_of(model),
             None => {
@@ -117,6 +126,8 @@ impl ReusedParameters {
             let other = self.get(name).filter(|other| !other.eq_ignore_ascii_case(own))?;
             Some(warning("model", messages::checkpoint_replaced(shortened(other), own)))
         });
+        let is_own_file = self.get("Model").is_some_and(|it| is_file_of(it, &own[0].1));
+        let other = other.filter(|_| !is_own_file);
         let hashes = |key| {
             let pairs = self.get(key).unwrap_or_default().split(", ").take(HASHES_MAX);
             pairs.filter_map(|pair| pair.split_once(": "))
@@ -180,6 +191,18 @@ impl ReusedParameters {
     }
 }
 
+/// Whether a name is another tool's for a family's model, such as `z_image_turbo_bf16.safetensors`.
+/// Such a tool's hash cannot be compared with a version's id.
+fn is_file_of(name: &str, family: &str) -> bool {
+    let file = folded(name.rsplit(['/', '\\']).next().unwrap_or(name));
+    let Some(rest) = file.strip_prefix(&folded(family)) else { return false };
+    name != family && (rest.is_empty() || FILE_SUFFIXES.iter().any(|it| rest.starts_with(it)))
+}
+
+fn folded(name: &str) -> String {
+    name.to_ascii_lowercase().replace([' ', '_', '-'], "")
+}
+
 /// Splits a name such as `DPM++ 2M Karras` or `euler discrete` into a sampler and a schedule.
 fn split_sampler(name: &str) -> Option<[Value; 2]> {
     let name = shortened(name);
@@ -196,6 +219,25 @@ fn split_sampler(name: &str) -> Option<[Value; 2]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_published_file_is_the_model_and_a_fine_tune_is_not() {
+        let turbo = [
+            "z_image_turbo_bf16.safetensors",
+            "zit\\z-image-turbo_fp8_scaled.safetensors",
+            "z_image_turbo-Q4_K_M.gguf",
+            "Z-Image Turbo",
+        ];
+        for name in turbo {
+            assert!(is_file_of(name, label::DISTILLED) && !is_file_of(name, label::BASE), "{name}");
+        }
+        assert!(is_file_of("z_image_bf16.safetensors", label::BASE));
+
+        // The last is Atelier's own name, whose hash is compared.
+        for name in ["z_image_bf16", "zImageTurboAnime_v2", "my_z_image_turbo", label::DISTILLED] {
+            assert!(!is_file_of(name, label::DISTILLED), "{name}");
+        }
+    }
 
     #[test]
     fn a_unit_is_compared_with_that_of_the_text() {

@@ -236,3 +236,69 @@ fn stable_diffusion_cpp_is_translated_from_each_of_its_formats() {
     assert_eq!((found.image.prompt.as_str(), &found.options), ("a cat ", &expected));
     assert_eq!(found.codes(), ["import_stochastic_sampler", "import_tool_differs"]);
 }
+
+/// Returns the reply as it is sent.
+fn reply(file: &[u8]) -> wire::ImportedParameters {
+    let found = read(file).expect("within the limits");
+    let pairs = ReusedParameters::of(&found.text);
+    request::of(found, &pairs, true)
+}
+
+/// A JPEG with this UserComment in little-endian EXIF.
+fn jpeg_with(comment: &[u8]) -> Vec<u8> {
+    let directory = |tag: u16, kind: u16, count: u32, offset: u32| {
+        let entry = [1, tag, kind].map(u16::to_le_bytes).concat();
+        [entry, [count, offset, 0].map(u32::to_le_bytes).concat()].concat()
+    };
+    let (first, second) =
+        (directory(0x8769, 4, 1, 26), directory(0x9286, 7, comment.len() as u32, 44));
+    let exif = [&b"II*\0\x08\0\0\0"[..], &first, &second, comment].concat();
+    atelier_imaging::to_jpeg(&image::RgbImage::new(128, 128), 90, Some(exif)).to_vec()
+}
+
+fn unicode(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    b"UNICODE\0".iter().copied().chain(text.encode_utf16().flat_map(bytes)).collect()
+}
+
+#[test]
+fn civitais_comment_is_read_in_either_byte_order() {
+    let text = "一只狐狸\nSteps: 8, Seed: 7, Size: 64x64, Created Date: 2026-01-04T01:27:21Z, \
+                Civitai resources: [{\"type\":\"lora\",\"weight\":1}], Civitai metadata: {}";
+    for bytes in [u16::to_be_bytes, u16::to_le_bytes] {
+        let found = imported(&jpeg_with(&unicode(text, bytes)));
+        assert_eq!((found.image.prompt.as_str(), found.image.seed), ("一只狐狸", 7));
+        assert!(found.warning("import_settings_lost").ends_with("imported: Civitai resources"));
+    }
+}
+
+#[test]
+fn civitais_upscale_gives_the_parameters_of_its_original() {
+    let extra = json!({ "prompt": "a fox", "seed": 7, "width": 64, "height": 96, "clipSkip": 2 });
+    let graph = json!({ "1": { "class_type": "SaveImage" }, "extraMetadata": extra.to_string() });
+    let found = imported(&jpeg_with(&unicode(&graph.to_string(), u16::to_be_bytes)));
+    assert_eq!(
+        (found.image.prompt.as_str(), found.image.seed, found.size()),
+        ("a fox", 7, (64, 96))
+    );
+    assert!(found.warning("import_settings_lost").ends_with(": clipSkip"));
+}
+
+#[test]
+fn metadata_that_is_not_read_is_told_from_none() {
+    let reason = |file: &[u8]| {
+        let reply = reply(file);
+        assert_eq!(reply.text_to_image, None);
+        String::from_iter(reply.warnings.into_iter().map(|warning| warning.code))
+    };
+    let json = r#"{"prompt": "a fox", "steps": 30, "seed": 7}"#;
+    for (keyword, text) in [(KEYWORD, json), ("Comment", json), (GRAPH, "a fox")] {
+        assert_eq!(reason(&png_with((64, 64), keyword, text)), "import_format_unknown");
+    }
+    assert_eq!(reason(&jpeg_with(json.as_bytes())), "import_format_unknown");
+
+    let unwired = "unknown\nSteps: 20, Seed: 0, Size: 512x512, Version: ComfyUI";
+    assert_eq!(reason(&png_with((64, 64), KEYWORD, unwired)), "import_only_placeholders");
+
+    assert_eq!(reason(&png_with((64, 64), "Comment", "Created with GIMP")), "");
+    assert_eq!(reason(&jpeg_with(b"ASCII\0\0\0Screenshot")), "");
+}

@@ -16,6 +16,10 @@ crate::message_catalog! {
          not read; enter the parameters by hand";
 
     // Warnings about what an import loses.
+    pub(crate) import_format_unknown() =
+        "the image's metadata has an unknown format; enter the parameters by hand";
+    pub(crate) import_only_placeholders() =
+        "the node that saved the image wrote only placeholders; import a PNG with the graph";
     pub(crate) import_nodes_lost(names) =
         "these nodes of the graph shaped the image, and their effect was not imported: {names}";
     pub(crate) import_settings_lost(names) =

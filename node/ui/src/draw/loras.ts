@@ -10,7 +10,7 @@ import { rangeOf } from "./table";
 export const LORAS_MAX = 4;
 
 /** After an odd number of backslashes, a tag is escaped. */
-const TAG = / ?(?<=(?:^|[^\\])(?:\\\\)*)<lora:([^:>]*)(?::([^>]*))?>/g;
+export const TAG = / ?(?<=(?:^|[^\\])(?:\\\\)*)<lora:([^:>]*)(?::([^>]*))?>/g;
 
 export interface LoraTag {
   name: string;

@@ -5,6 +5,7 @@ import type { Order } from "../wire";
 import { advancedOf, isUpscaleOnly, noAdvanced, readAdvanced, type Context } from "./advanced";
 import { loraFault, withoutLoras } from "./loras";
 import { NEGATIVE_BYTES_MAX, PROMPT_BYTES_MAX, type Parameters } from "./parameters";
+import { sent } from "./prompt-ends";
 import { isCustomSize, isValidSide, sideFault } from "./sizes";
 import { defaultOf, rangeOf } from "./table";
 
@@ -17,6 +18,7 @@ export interface Form extends Required<Parameters> {
 }
 
 export const EMPTY: Form = {
+  exact_prompt: "", exact_negative: "",
   prompt: "", width: "", height: "", steps: "", seed: "", count: "1", priority: defaultOf("priority"), custom: false,
   negative: "", guidance: "", guided: false, strength: defaultOf("strength"), ...noAdvanced(),
 };
@@ -44,7 +46,7 @@ export function orderOf(form: Form, t: Texts, besides: Besides): { order: Order;
 
 function readBasic(form: Form, t: Texts, besides: Besides): { order: Order; faults: Faults } {
   const faults: Faults = {};
-  const order: Order = { prompt: trimmed(form.prompt) };
+  const order: Order = { prompt: sent(form.prompt, form.exact_prompt) };
   const long = (text: string, name: string, most: number) => {
     // The bound is of bytes: a Chinese sign has three.
     const bytes = new TextEncoder().encode(text).length;
@@ -87,16 +89,11 @@ function readBasic(form: Form, t: Texts, besides: Besides): { order: Order; faul
   if (!besides.guidance && !form.guided) return { order, faults };
   const guidance = number("guidance");
   if (guidance !== undefined) order.guidance = guidance;
-  const negative = trimmed(form.negative);
+  const negative = sent(form.negative, form.exact_negative);
   if (negative !== "") order.negative_prompt = negative;
   const tooLong = long(negative, t.negative, NEGATIVE_BYTES_MAX);
   if (tooLong) faults.negative = tooLong;
   return { order, faults };
-}
-
-/** Trims as the server does. `trim` would also remove a byte order mark, which the model reads. */
-function trimmed(text: string): string {
-  return text.replace(/^\p{White_Space}+|\p{White_Space}+$/gu, "");
 }
 
 function whole(text: string): number | null {
@@ -109,6 +106,8 @@ export function formOf(order: Order, hasSource = false): Form {
   const sides = { width: text(order.width), height: text(order.height) };
   return {
     prompt: order.prompt,
+    exact_prompt: "",
+    exact_negative: "",
     ...sides,
     steps: text(order.steps),
     seed: order.seed ?? "",

@@ -14,7 +14,7 @@ it("an imported request fills the form, with its LoRAs in the prompt", () => {
     loras: [{ name: "ink", weight: 0.8 }], noise: "philox" as const,
   };
   expect(fromImport(request, false)).toEqual({
-    prompt: "(a cat :1.0) <lora:ink:0.8>", width: "128", height: "64", steps: "", seed: "18446744073709551615",
+    prompt: "a cat  <lora:ink:0.8>", exact_prompt: "(a cat :1.0)", width: "128", height: "64", steps: "", seed: "18446744073709551615",
     negative: "", guidance: "0", guided: false, ...plain,
   });
 });
@@ -57,4 +57,17 @@ it("on Turbo, a job's guidance and escaped prompts are reused, and so is guidanc
   expect(onTurbo(fromJob(guided, 0))).toMatchObject({ guidance: 3, prompt: "\\(a\\)", negative_prompt: "\\(b\\)" });
   const imported = fromImport({ prompt: "a cat", negative_prompt: "blurry", guidance: 1 }, false);
   expect(onTurbo(imported)).toMatchObject({ guidance: 1, negative_prompt: "blurry" });
+});
+
+it("a prompt is shown as it was typed, and keeps the space at its end until it is edited", () => {
+  const sent = (filled: object) => orderOf({ ...EMPTY, ...filled }, en, { source: false, guidance: false }).order;
+  const imported = fromImport({ prompt: "a (big) cat ", negative_prompt: "blur\n", guidance: 1 }, false);
+  expect(imported).toMatchObject({ prompt: "a (big) cat ", negative: "blur\n" });
+  expect(sent(imported)).toMatchObject({ prompt: "(a \\(big\\) cat :1.0)", negative_prompt: "(blur\n:1.0)" });
+  expect(sent({ ...imported, prompt: "a (big) cat  <lora:ink:1>" }).prompt).toBe("(a \\(big\\) cat :1.0) <lora:ink:1>");
+  expect(sent({ ...imported, prompt: "a dog " }).prompt).toBe("a dog");
+
+  const reused = fromJob(job({ prompt: "a cat ", prompt_escaped: "(a cat :1.0)" }), 0);
+  expect([reused.prompt, sent(reused).prompt]).toEqual(["a cat ", "(a cat :1.0)"]);
+  expect(fromImport({ prompt: "(a:1.2), (b :1.0)" }, false).prompt).toBe("(a:1.2), (b :1.0)");
 });

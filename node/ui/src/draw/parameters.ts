@@ -4,6 +4,7 @@ import { model } from "../format";
 import type { Job, Order } from "../wire";
 import { advancedOf, advancedOfJob, type Advanced } from "./advanced";
 import { advancedPairs } from "./advanced-text";
+import { exactOf, shown } from "./prompt-ends";
 import { keepsSize } from "./source-options";
 import { defaultOf, displayValue } from "./table";
 
@@ -23,18 +24,20 @@ export interface Parameters extends Advanced {
   guided?: boolean;
   /** Left out where nothing is said of it: what stands in the form stays. */
   strength?: string;
+  /** What is sent for the prompts until they are edited. */
+  exact_prompt?: string;
+  exact_negative?: string;
 }
 
 /** Converts the request that a node has read from an image. */
 export function fromImport(request: Order, hasSource: boolean): Parameters {
   const text = (value: number | undefined) => String(value ?? "");
   return {
-    prompt: request.prompt + tagsOf(request.loras),
+    ...promptsFrom(request.prompt, request.negative_prompt ?? "", request.loras),
     width: text(request.width),
     height: text(request.height),
     steps: text(request.steps),
     seed: request.seed ?? "",
-    negative: request.negative_prompt ?? "",
     guidance: text(request.guidance),
     guided: (request.guidance ?? 0) > 0,
     ...strengthFrom(text(request.strength)),
@@ -45,6 +48,16 @@ export function fromImport(request: Order, hasSource: boolean): Parameters {
 /** A sum of decimal fractions without the digits that binary ones add: 3.3 + 1 is 4.3. */
 function decimal(value: number): number {
   return Number(value.toFixed(4));
+}
+
+function promptsFrom(prompt: string, negative: string, loras: Order["loras"]) {
+  const [exact_prompt, exact_negative] = [exactOf(prompt), exactOf(negative)];
+  return {
+    prompt: shown(prompt) + tagsOf(loras),
+    negative: shown(negative),
+    ...(exact_prompt && { exact_prompt }),
+    ...(exact_negative && { exact_negative }),
+  };
 }
 
 function strengthFrom(text: string): { strength?: string } {
@@ -74,12 +87,11 @@ export function fromJob(job: Job, index: number): Parameters {
   const text = (value: number) => (value > 0 ? String(value) : "");
   const sides = followedInput(job) ? { width: 0, height: 0 } : job;
   return {
-    prompt: promptOf(job),
+    ...promptsFrom(job.prompt_escaped ?? job.prompt, negativeOf(job), job.loras),
     width: text(sides.width),
     height: text(sides.height),
     steps: text(job.steps),
     seed: job.images[index]?.seed ?? job.seed,
-    negative: negativeOf(job),
     // An empty field would ask for the base model's default.
     guidance: String(job.guidance ?? 0),
     guided: (job.guidance ?? 0) > 0,

@@ -161,3 +161,14 @@ it("another input image keeps the strength of img2img", async () => {
   await receiveSource(file, false);
   expect(form.value.strength).toBe("0.3");
 });
+
+it("an unknown format is told from a file without parameters", async () => {
+  const unknown = { code: "import_format_unknown", field: "", message: "an unknown format" };
+  vi.mocked(importParameters).mockResolvedValue({ needs: [], warnings: [unknown] });
+  await readPng(file);
+  expect(filledBy.value).toBe(en.pngFailed("An unknown format."));
+
+  vi.mocked(importParameters).mockResolvedValue({ needs: [], warnings: [] });
+  await readPng(file);
+  expect(filledBy.value).toBe(en.pngEmpty(file.name));
+});

@@ -42,6 +42,7 @@ interface Found extends Omit<Imported, "request"> {
 
 async function find(from: Schemas["ImportRequest"]): Promise<Found | null> {
   const { request, needs, warnings } = await importParameters(from);
+  if (!request && warnings[0]) throw new Error(t.value.importWarning(warnings[0].code, warnings[0].message));
   if (!request) return null;
   return { parameters: fromImport(request, needs.includes("image")), needs, warnings };
 }
@@ -120,7 +121,7 @@ export async function readPng(file: File): Promise<void> {
     if (parameters) importFrom(parameters, file);
     else say(t.value.pngEmpty(file.name), offerToBegin(file));
   } catch (error) {
-    say(t.value.pngFailed(reasonOf(error)));
+    say(t.value.pngFailed(reasonOf(error)), offerToBegin(file));
   }
 }
 

@@ -12,6 +12,8 @@ const SAMPLERS: [&str; 4] =
 /// What one sampler does.
 pub(super) struct Pass<'a> {
     pub(super) seed: Option<u64>,
+    /// No unknown node has computed the seed.
+    pub(super) is_seed_exact: bool,
     pub(super) adds_noise: bool,
     /// Its last step removes all noise, even before the end of the schedule.
     pub(super) drops_noise: bool,
@@ -40,6 +42,8 @@ pub(super) struct Steps {
 pub(super) struct Conditioning {
     pub(super) text: Option<String>,
     pub(super) is_zeroed: bool,
+    /// No unknown node has computed or encoded the text.
+    pub(super) is_exact: bool,
     /// The LoRAs of its text encoder.
     pub(super) loras: Vec<(String, f64)>,
 }
@@ -107,8 +111,10 @@ pub(super) fn read<'a>(graph: &Graph<'a>, node: Node<'a>) -> Pass<'a> {
     if schedule.id != node.id && schedule.is_linked("model") {
         model.shift = model::read(graph, schedule).shift;
     }
+    let seed = if noise.has("seed") { "seed" } else { "noise_seed" };
     Pass {
-        seed: ["seed", "noise_seed"].into_iter().find_map(|it| graph.setting(noise, it, whole_of)),
+        seed: graph.setting(noise, seed, whole_of),
+        is_seed_exact: graph.exact(noise, seed).is_some_and(|seed| seed.is_u64()),
         adds_noise: adds_noise(graph, node),
         drops_noise: leftover.is_some_and(|leftover| leftover == "disable"),
         sampler: graph.setting(part("sampler", &["KSamplerSelect"]), "sampler_name", text_of),
@@ -153,10 +159,11 @@ fn conditioning<'a>(graph: &Graph<'a>, guider: Node<'a>, side: &str) -> Conditio
     for node in graph.chain(Some(guider), &inputs).into_iter().skip(1) {
         if graph.understand_if(node, &["ConditioningZeroOut"]) {
             graph.ignore(node, "conditioning");
-            return Conditioning { is_zeroed: true, ..found };
+            return Conditioning { is_zeroed: true, is_exact: true, ..found };
         }
         if let Some(input) = ["text", "prompt", "user_prompt"].into_iter().find(|it| node.has(it)) {
-            graph.understand_if(node, &["CLIPTextEncode"]);
+            let is_known = graph.understand_if(node, &["CLIPTextEncode"]);
+            found.is_exact = is_known && graph.exact(node, input).is_some();
             found.text = graph.setting(node, input, |text| text.as_str().map(str::to_owned));
             found.loras = model::clip_loras(graph, node);
             break;

@@ -1,6 +1,6 @@
 //! ComfyUI's graphs, as changes to its template for Turbo.
 
-use super::{GRAPH, Imported, embed, imported, messages, png_with, refusal};
+use super::{GRAPH, Imported, embed, imported, jpeg_with, messages, png_with, refusal, reply};
 use serde_json::{Value, json};
 
 const SQUARE: (u32, u32) = (128, 128);
@@ -291,6 +291,55 @@ fn a_savers_text_gives_what_unknown_nodes_have_computed() {
     assert_eq!((found.image.prompt.as_str(), &found.options["noise"]), ("a fox", &json!("torch")));
     assert_eq!(found.options["shift"], 3.0, "the rest still comes from the graph");
     assert_eq!(found.codes(), ["import_nodes_lost"]);
+}
+
+#[test]
+fn a_savers_text_replaces_nothing_that_the_graph_states_and_a_placeholder_nothing_at_all() {
+    let both = |changes: &Value, text: &str| {
+        let file = embed::in_png(&png_with(SQUARE, GRAPH, &graph(changes)).into(), text);
+        let image = imported(&file).image;
+        (image.prompt, image.guidance.expect("a scale").negative_prompt, image.seed)
+    };
+    let stated = json!({
+        "cache": ["EasyCache", { "model": ["unet", 0] }],
+        "shift": { "model": ["cache", 0] },
+        "zero": ["CLIPTextEncode", { "text": "blurry" }],
+        "sampler": { "cfg": 2 },
+    });
+    let mut guessed = stated.clone();
+    guessed["wild"] = json!(["Wildcards", { "text": "a cat", "seed": 7 }]);
+    guessed["text"] = json!({ "text": ["wild", 0] });
+    guessed["zero"] = json!(["OtherEncoder", { "text": "blurry" }]);
+    guessed["sampler"]["seed"] = json!(["wild", 1]);
+
+    let wired = "a fox\nNegative prompt: dark\nSteps: 20, Sampler: Euler, Seed: 9";
+    let half_wired = "a fox\nNegative prompt: unknown\nSteps: 20, Sampler: Euler, Seed: 0";
+    let unwired = half_wired.replace("a fox", "unknown");
+    let own = ("a cat".to_owned(), "blurry".to_owned(), 7);
+    assert_eq!(both(&stated, wired), own);
+    assert_eq!(both(&guessed, &unwired), own);
+    assert_eq!(both(&guessed, half_wired), ("a fox".to_owned(), "blurry".to_owned(), 7));
+    assert_eq!(both(&guessed, wired), ("a fox".to_owned(), "dark".to_owned(), 9));
+}
+
+#[test]
+fn a_prompt_is_given_as_it_was_typed() {
+    for text in ["a cat. ", "\na (big) cat\n", "{\"tags\": [\"cat\"]}\n"] {
+        let changes = json!({
+            "text": { "text": text },
+            "sampler": { "cfg": 2, "negative": ["text", 0] },
+        });
+        let image = reply(&png_with(SQUARE, GRAPH, &graph(&changes))).text_to_image;
+        let image = image.expect("parameters");
+        assert_eq!([image.prompt, image.guidance.expect("a scale").negative_prompt], [text; 2]);
+    }
+}
+
+#[test]
+fn a_graph_is_read_from_a_comment_without_an_encoding() {
+    let comment = format!("{{\"prompt\": {}, \"workflow\": {{}}}}", graph(&json!({})));
+    let found = imported(&jpeg_with(comment.as_bytes()));
+    assert_eq!((found.image.prompt.as_str(), found.codes()), ("a cat", Vec::new()));
 }
 
 #[test]

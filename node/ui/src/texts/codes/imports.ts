@@ -3,6 +3,8 @@
 export const imports: Record<string, string> = {
   image_graph_too_large:
     "图片的 ComfyUI 节点图计算量过大或生成的文本过多，未被读取；请手动输入参数",
+  import_format_unknown: "图片的元数据格式未知；请手动输入参数",
+  import_only_placeholders: "保存此图片的节点只写入了占位值；请导入带有节点图的 PNG",
   import_nodes_lost: "节点图中的这些节点影响了图片，但其效果未被导入：{names}",
   import_settings_lost: "图片的这些设置没有对应项，未被导入：{names}",
   import_settings_unread: "无法从图片中读出这些设置，请手动输入：{names}",
