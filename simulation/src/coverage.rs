@@ -84,6 +84,7 @@ const FEATURE_PATHS: &[&str] = &[
     "a succeeded job is delivered", "a failed job is delivered", "a cancelled job is delivered",
     "a webhook's receiver hangs", "a webhook's response is lost", "a redelivery is requested",
     "a deletion cancels a delivery", "a pending webhook outlasts a purge", "a pending webhook outlasts its leader",
+    "operator erase a tenant", "a purged result is erased", "an erasure outlasts a fault",
 ];
 
 /// Each feature, and the paths of which one shows that a run has used it.

@@ -10,6 +10,7 @@ use super::node::RaftNode;
 use super::snapshots::blocking;
 use atelier_ports::Tree;
 use atelier_state::LogIndex;
+use atelier_state::mutants::FeatureBug;
 use atelier_storage::log::has_entry_through;
 use std::error::Error;
 use std::io;
@@ -24,6 +25,9 @@ impl RaftNode {
         &self,
         through: LogIndex,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        if FeatureBug::ErasureKeepsLog.is_on() {
+            return Ok(());
+        }
         let (snapshot, _) = self.take_snapshot().await?;
         if snapshot < through {
             return Err("an earlier snapshot was being taken".into());
@@ -39,7 +43,11 @@ impl RaftNode {
                 false => store.scrub(Tree::Log).map(|()| true),
             };
             if blocking(move || scrub_log().map_err(io::Error::other)).await? {
-                return Ok(self.inner.shelf.scrub().await?);
+                self.inner.shelf.scrub().await?;
+                for tree in [Tree::Log, Tree::State] {
+                    self.inner.store.settled(tree).await?;
+                }
+                return Ok(());
             }
         }
         Err("a follower is still being sent the log's old entries".into())

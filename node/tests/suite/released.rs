@@ -247,6 +247,37 @@ async fn a_bucket_of_each_release_gives_its_backup_and_its_kept_result() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_kept_result_of_each_release_can_be_erased() {
+    for level in [13, 17] {
+        let (mut cluster, archive, url) = unpack_with_bucket(level);
+        restore(&cluster, url);
+        cluster.start_all();
+        let client = cluster.client();
+        let kept = fs::read_to_string(archive.path().join("expected/kept.id")).unwrap();
+
+        let pause = || tokio::time::sleep(std::time::Duration::from_millis(200));
+        let erase = async {
+            let scope = loop {
+                match client.plan_erasure(None, kept.trim().parse().ok()).await {
+                    Err(atelier_client::Error::Conflict { .. }) => pause().await,
+                    planned => break planned.unwrap(),
+                }
+            };
+            client.erase(&scope, &Author::default()).await.unwrap();
+            while client.erasure_progress(&scope).await.unwrap().is_some() {
+                pause().await;
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(180), erase).await.unwrap();
+
+        let mut find = Command::new("find");
+        find.current_dir(archive.path().join("bucket")).args([".", "-type", "f"]);
+        let left = String::from_utf8(output_of(&mut find)).unwrap();
+        assert!(!left.contains("./results/") && !left.contains("./index/"), "{left}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_upgraded_cluster_continues_and_prunes_its_bucket_and_adds_nothing_to_the_old_folder() {
     for level in [13, 17] {
         let (mut cluster, archive, url) = unpack_with_bucket(level);

@@ -47,6 +47,7 @@
 //! | retention | a greedy tenant costs the others no result, and cancelled jobs displace none | I42 | `retention` |
 //! | stars | without a bucket, a starred job is never purged, stays within the limit and is no backlog | I55 | `stars` |
 //! | webhooks | a committed end is signed, and acknowledged before its job is marked or purged | I56 | `webhooks` |
+//! | erased | an erased tenant stays erased, and no other loses anything by it | I61 | `cluster::erasure` |
 //! | capacity | a job that is too large is charged to nobody, and fails only if it fits nowhere | I43 | `capacity` |
 //! | workflow result | a workflow has the result that its request and inputs determine | I52 | `pools` |
 //! | declines | a workflow fails for a missing model only if no worker of its pool has it | I53 | `pools` |

@@ -4,6 +4,7 @@
 //! the documented layout.
 
 use super::ensure;
+use crate::cluster::erasure::LEAVER;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -110,7 +111,8 @@ impl Storage {
 
     /// Checks the deletion of an object that exists.
     pub(crate) fn delete(&mut self, writer: u64, name: &str) -> Result<(), String> {
-        ensure(!name.starts_with("results/"), || format!("cluster {writer} deleted {name}"))?;
+        let may_go = !name.starts_with("results/") || name.contains(&format!("/{LEAVER}/"));
+        ensure(may_go, || format!("cluster {writer} deleted {name}"))?;
         let Some(directory) = week_of(name) else { return Ok(()) };
         let is_newer = |(other, week): &(&String, &Week)| {
             other.as_str() > directory && week.writer == writer && !week.complete.is_empty()

@@ -128,6 +128,10 @@ impl Bucket {
         objects.map(|(name, bytes)| (name.clone(), blob_of(bytes).digest)).collect()
     }
 
+    pub(super) fn names(&self) -> Vec<String> {
+        self.shared().objects.keys().cloned().collect()
+    }
+
     /// Checks that this writer has written only below the ids that its cluster has had.
     pub(super) fn check_owner(&self, ids: &[u64]) -> Result<(), String> {
         self.shared().checker.check_owner(self.writer, ids)

@@ -58,6 +58,8 @@ pub(super) struct Ledger {
     /// The machine whose model returned the first embedding.
     pub(super) first_embedder: Option<u64>,
     pub(super) webhooks: webhooks::Record,
+    /// Whether the cluster has reported the erasure of a tenant as complete.
+    pub(super) is_erased: bool,
     /// What must end before the cluster has converged.
     pending: Vec<String>,
 }

@@ -32,7 +32,8 @@ impl Plan {
         }
 
         let plan = pools::draw(&mut Rng::of(seed, "cluster pool"), Plan::without_pool(seed));
-        webhooks::draw(&mut Rng::of(seed, "cluster webhooks"), plan)
+        let plan = webhooks::draw(&mut Rng::of(seed, "cluster webhooks"), plan);
+        super::erasure::draw(&mut Rng::of(seed, "cluster erasure"), plan)
     }
 
     /// Generates a plan in which copies are hard to make: with a sole voter, slow links, or both.

@@ -100,6 +100,8 @@ pub enum Task {
     ReplaceWorkerKey,
     /// Issues a key to a worker that abuses it, and revokes that after so many seconds.
     AdmitDishonestWorker(u64),
+    /// Gives a new tenant some jobs, and erases it.
+    EraseTenant,
     /// Sets the pool's tenants.
     ListTenants {
         /// Whether it has the second tenant beside the first.
@@ -143,6 +145,7 @@ impl Task {
             Task::BackUp { .. } | Task::Rehearse | Task::StartNamesake | Task::WipeAll => {
                 Some(Feature::Bucket)
             }
+            Task::EraseTenant => Some(Feature::Bucket),
             Task::ReplaceWorkerKey => Some(Feature::WorkerKeys),
             Task::ListTenants { .. } => Some(Feature::Pool),
             _ => None,
@@ -166,6 +169,7 @@ impl Task {
             Task::WipeAll => "wipe every disk",
             Task::ReplaceWorkerKey => "replace worker key",
             Task::AdmitDishonestWorker(_) => "admit a dishonest worker",
+            Task::EraseTenant => "erase a tenant",
             Task::ListTenants { .. } => "list a pool's tenants",
         }
     }

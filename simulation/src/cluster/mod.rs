@@ -32,6 +32,7 @@ pub(crate) mod deeds;
 pub(crate) mod diary;
 mod draw;
 pub(crate) mod engine;
+pub(crate) mod erasure;
 pub(crate) mod eye;
 mod features;
 mod files;

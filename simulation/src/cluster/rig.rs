@@ -24,8 +24,8 @@ use super::sites::Site;
 use super::versions::{self, Defect};
 use super::{Plant, Run, Since};
 use super::{
-    backups, deeds, greedy, intruder, neighbours, orders, pools, regeneration, results, success,
-    survival, tasks, webhooks,
+    backups, deeds, erasure, greedy, intruder, neighbours, orders, pools, regeneration, results,
+    success, survival, tasks, webhooks,
 };
 use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
@@ -159,6 +159,7 @@ impl Rig {
         intruder::judge(&context)?;
         results::judge(&context, &members).await?;
         regeneration::judge(&context, &members).await?;
+        erasure::judge(&context, &members).await?;
         backups::judge(&context, &members).await?;
         self.converge().await?;
         self.blobs.finish(&context)?;

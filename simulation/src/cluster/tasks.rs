@@ -8,7 +8,7 @@ use super::files::{CONTROLNET, controlnet, lora, lora_name};
 use super::fleet::{dishonest, keys};
 use super::rest::Machine;
 use super::sites::Site;
-use super::{intruder, pools, rollouts};
+use super::{erasure, intruder, pools, rollouts};
 use atelier_client::{AnonymousAccess, Author, Client, Error, KeyRole, MutePlan, NewKey};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::control_nets_client::ControlNetsClient;
@@ -100,6 +100,7 @@ impl Operator {
                 keys::replace(context).await;
                 Some(true)
             }
+            Task::EraseTenant => erasure::run(context, client).await.map(|()| true),
             Task::ListTenants { both } => {
                 pools::list_tenants(context, both).await;
                 Some(true)

@@ -151,6 +151,8 @@ const FEATURE_BUGS: &[Entry] = &[
         "an erasure ends with the tenant's kept results still in the bucket"),
     feature("erasure-takes-shared-files", FeatureBug::ErasureTakesSharedFiles,
         "an erasure deletes an image that another tenant's job has too"),
+    feature("erasure-keeps-log", FeatureBug::ErasureKeepsLog,
+        "an erasure ends with the tenant's prompts still in the log"),
     row("backlog-ages-together", World::Core, Bug::Feature(FeatureBug::BacklogAgesTogether),
         "all jobs of an old batch become due at once, and run before every urgent job"),
 ];

@@ -15,6 +15,14 @@ const SNAPSHOT: &[u8] = b"snapshot";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Image(pub(super) BTreeMap<Tree, BTreeMap<Bytes, Bytes>>);
 
+impl Image {
+    /// Whether any value has these bytes.
+    pub(crate) fn contains(&self, bytes: &[u8]) -> bool {
+        let mut values = self.0.values().flat_map(BTreeMap::values);
+        values.any(|value| value.windows(bytes.len()).any(|it| it == bytes))
+    }
+}
+
 /// A write that went wrong though the disk said that it was done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -1,4 +1,4 @@
-//! A greedy tenant, and workers of different sizes, in the cluster rig.
+//! A greedy tenant, an erased one, and workers of different sizes, in the cluster rig.
 
 use atelier_simulation::cluster::{Plan, run};
 
@@ -43,6 +43,13 @@ fn webhooks_outlast_a_failover_retention_and_a_failing_receiver() {
         "a pending webhook outlasts its leader",
     ];
     assert_reaches(include_str!("../seeds/webhooks-across-a-failover.json"), &paths);
+}
+
+#[test]
+fn an_erasure_outlasts_the_crash_of_each_node() {
+    let paths =
+        ["operator erase a tenant", "a purged result is erased", "an erasure outlasts a fault"];
+    assert_reaches(include_str!("../seeds/an-erasure-across-failovers.json"), &paths);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Archiving and reading back, with storage in memory and a paused clock.
 
+mod erasure;
 mod pools;
 
 use super::*;

@@ -16,6 +16,7 @@ use std::path::Path;
 enum Op {
     Write(Vec<(u8, Option<usize>)>),
     Scan(u8, u8, usize),
+    Scrub,
     Reopen,
 }
 
@@ -26,6 +27,7 @@ fn op() -> impl Strategy<Value = Op> {
         8 => proptest::collection::vec(change, 0..12).prop_map(Op::Write),
         2 => (0..26_u8, 0..26_u8, 0..30_usize).prop_map(|(a, b, limit)| Op::Scan(a, b, limit)),
         1 => Just(Op::Reopen),
+        1 => Just(Op::Scrub),
     ]
 }
 
@@ -72,6 +74,7 @@ proptest! {
                         .collect();
                     prop_assert_eq!(found, expected);
                 }
+                Op::Scrub => store.scrub(Tree::Log).expect("scrub"),
                 Op::Reopen => {
                     drop(store);
                     store = open(directory.path());
@@ -320,5 +323,40 @@ fn write_one(store: &SledStore) {
         let mut batch = Batch::new();
         batch.set(&b"k"[..], &b"v"[..]);
         store.write(tree, batch).expect("write");
+    }
+}
+
+fn has_text(directory: &Path, text: &str) -> bool {
+    fs::read_dir(directory).expect("a directory").flatten().map(|it| it.path()).any(|path| {
+        match fs::read(&path) {
+            Ok(bytes) => String::from_utf8_lossy(&bytes).contains(text),
+            Err(_) => has_text(&path, text),
+        }
+    })
+}
+
+#[test]
+fn no_file_holds_a_removed_value_after_a_scrub() {
+    for (tree, repeats) in [(Tree::Log, 1), (Tree::Log, 8_000), (Tree::State, 8_000)] {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let store = open(directory.path());
+        // More than one slice of the copy.
+        let mut batch = Batch::new();
+        (0..24).for_each(|number| batch.set(key(number), vec![number; 60_000]));
+        store.write(tree, batch).expect("write");
+        for value in [Some("secret".repeat(repeats)), None] {
+            let mut batch = Batch::new();
+            match value {
+                Some(value) => batch.set("private", value),
+                None => batch.remove("private"),
+            }
+            store.write(tree, batch).expect("write");
+        }
+        assert!(has_text(directory.path(), "secret"));
+
+        store.scrub(tree).expect("scrub");
+        assert!(!has_text(directory.path(), "secret"), "{tree:?}, {repeats}");
+        drop(store);
+        assert_eq!(open(directory.path()).keys(tree, b"", b"z", 100).expect("keys").len(), 24);
     }
 }

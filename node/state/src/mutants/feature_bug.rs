@@ -61,6 +61,7 @@ pub enum FeatureBug {
     OverwriteIgnored,
     ErasureSkipsArchive,
     ErasureTakesSharedFiles,
+    ErasureKeepsLog,
 }
 
 impl FeatureBug {

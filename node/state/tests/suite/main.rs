@@ -4,6 +4,7 @@ mod ageing;
 mod archive;
 mod auth;
 mod blame;
+mod erasure;
 mod fleet;
 mod level;
 mod offers;

@@ -4,6 +4,7 @@ mod access;
 mod day_two;
 mod dial_out;
 mod disaster;
+mod erasure;
 mod fleet;
 mod gallery;
 mod half_broken;

@@ -83,7 +83,7 @@ export const clusterEn = {
   effectJobRetry:
     "Submits a new job with the same parameters and seed. If this job was already retried, opens that retry.",
   effectJobKeep:
-    "Archives all of the job's images in object storage. Atelier never deletes archived images.",
+    "Archives all of the job's images in object storage. Only an administrator can erase archived images.",
 
   // Backups.
   backupsTitle: "Backups",

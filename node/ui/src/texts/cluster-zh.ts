@@ -80,7 +80,7 @@ export const clusterZh: typeof clusterEn = {
   jobKeep: "为任务加星",
   effectJobCancel: "任务将停止，且不返回结果。",
   effectJobRetry: "以相同的参数和种子提交新任务。若已重试过，则打开那次重试。",
-  effectJobKeep: "将任务的全部图片归档到对象存储。Atelier 不会删除已归档的图片。",
+  effectJobKeep: "将任务的全部图片归档到对象存储。只有管理员能彻底删除已归档的图片。",
 
   // Backups.
   backupsTitle: "备份",

@@ -44,6 +44,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         ]);
     }
     commands.extend(faults());
+    commands.extend(erasures());
     commands
 }
 
@@ -77,6 +78,19 @@ fn faults() -> Vec<(&'static str, Command)> {
             "add a pool",
             Command::pools(PoolChange::Add("second".into(), Protocol::ComfyUi, Author::default())),
         ),
+    ]
+}
+
+/// The erasure of one job, which stays in progress.
+fn erasures() -> [(&'static str, Command); 4] {
+    use atelier_state::erasure::{ErasureStep, Scope};
+
+    let step = |step| Command::erase(&Scope::new("gone", Some(JobId(99))), step);
+    [
+        ("begin an erasure", step(ErasureStep::Begin(2, Author::default()))),
+        ("add erased files", step(ErasureStep::AddFiles(vec![Digest([3; 32])]))),
+        ("clear an erasure", step(ErasureStep::Cleared(NodeId(1), atelier_state::LogIndex(4)))),
+        ("finish an erasure", step(ErasureStep::Finish(atelier_state::LogIndex(4)))),
     ]
 }
 

@@ -245,8 +245,25 @@ fn cluster_changes() -> impl Strategy<Value = Command> {
             Space::new(free, store)
         )),
         any::<u64>().prop_map(ClusterChange::Restore),
+        erasure_steps(),
     ]
     .prop_map(Command::ChangeCluster)
+}
+
+fn erasure_steps() -> impl Strategy<Value = ClusterChange> {
+    use atelier_state::erasure::{ErasureStep, Scope};
+
+    let index = || (0..40_u64).prop_map(atelier_state::LogIndex);
+    let step = prop_oneof![
+        Just(ErasureStep::Begin(0, atelier_state::Author::default())),
+        Just(ErasureStep::AddFiles(vec![atelier_state::Digest([1; 32])])),
+        (node(), index()).prop_map(|(node, index)| ErasureStep::Cleared(node, index)),
+        index().prop_map(ErasureStep::Finish),
+    ];
+    let job = proptest::option::of((1..4_u128).prop_map(atelier_state::JobId));
+    (text(), job, step).prop_map(|(tenant, job, step)| {
+        ClusterChange::Erase(Scope::new(tenant, job), Box::new(step))
+    })
 }
 
 fn ends(causes: BoxedStrategy<Option<Cause>>) -> BoxedStrategy<Op> {

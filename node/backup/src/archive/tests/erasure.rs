@@ -1,0 +1,89 @@
+//! Erasing kept results.
+
+use super::*;
+use atelier_state::Author;
+use atelier_state::erasure::{ErasureStep, Scope};
+
+impl World {
+    fn begin_erasure(&self, tenant: &str, job: Option<u128>, generation: u64) -> Scope {
+        let (scope, level) = (Scope::new(tenant, job.map(JobId)), atelier_state::features::LATEST);
+        self.log.apply(&[Command::RaiseFeatures(atelier_state::RaiseFeatures { level })]);
+        self.log
+            .apply(&[Command::erase(&scope, ErasureStep::Begin(generation, Author::default()))]);
+        scope
+    }
+
+    async fn names(&self) -> Vec<String> {
+        self.bucket.list("").await.expect("it responds").into_iter().map(|it| it.name).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_leaves_no_object_and_takes_none_of_another() {
+    let world = world();
+    let image = world.keep(1, "shop-2", "shared").await;
+    let others = world.names().await;
+    for job in 2..40 {
+        world.keep(job, "shop", "shared").await;
+    }
+
+    let scope = world.begin_erasure("shop", None, 0);
+    assert_eq!(world.archiver.job(JobId(2), None).await, Ok(None), "it is hidden at once");
+    assert!(world.archiver.erase_due().await);
+
+    assert_eq!(world.names().await, others);
+    assert!(world.archiver.state().cluster().erasures[&scope].files.contains(&image));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_goes_alone_and_a_later_one_with_its_id_stays() {
+    let world = world();
+    for job in 1..=3 {
+        world.keep(job, "shop", "shared").await;
+    }
+    world.begin_erasure("shop", Some(2), 0);
+    let later = world.keep(2, "shop", "later").await;
+    assert!(world.archiver.erase_due().await);
+
+    assert_eq!(world.names().await.len(), 3 * 5);
+    let job = world.archiver.job(JobId(2), None).await.expect("it responds");
+    assert_eq!(job.expect("the later job stays").artifacts[0].digest, later);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_index_of_a_folder_that_was_deleted_by_hand_goes_too() {
+    let world = world();
+    world.keep(1, "shop", "image").await;
+    for name in world.names().await.iter().filter(|name| name.starts_with("results/")) {
+        world.bucket.delete(name).await.expect("it responds");
+    }
+
+    world.begin_erasure("shop", None, 0);
+    assert!(world.archiver.erase_due().await);
+    assert_eq!(world.names().await, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_cluster_erases_results_with_a_higher_index_than_its_own() {
+    let first = world();
+    for job in 1..=9 {
+        first.keep(job, "shop", "image").await;
+    }
+
+    let restored = world_at(first.bucket.clone(), "test@1-00000001", 7);
+    restored.begin_erasure("shop", None, 1);
+    assert!(restored.archiver.erase_due().await);
+    assert_eq!(restored.names().await, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_cluster_in_the_bucket_keeps_its_results() {
+    let first = world();
+    first.keep(1, "shop", "image").await;
+    let before = first.names().await;
+
+    let second = world_at(first.bucket.clone(), "test", 8);
+    second.begin_erasure("shop", None, 0);
+    assert!(second.archiver.erase_due().await);
+    assert_eq!(first.names().await, before);
+}

@@ -1,0 +1,107 @@
+//! Erasing a job or a tenant.
+
+use super::*;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path());
+    entries.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
+}
+
+/// Lists the files of the nodes and of the kept results whose name or content has a text.
+fn traces(cluster: &Production, text: &str) -> Vec<PathBuf> {
+    let nodes = Production::NODES.map(|node| cluster.path(&format!("atelier-data-{node}")));
+    let bucket = files_below(&cluster.minio.data_directory()).into_iter().filter(|path| {
+        let path = path.to_string_lossy();
+        path.contains("/results/") || path.contains("/index/")
+    });
+    let has_text = |path: &PathBuf| {
+        let bytes = fs::read(path).unwrap_or_default();
+        path.to_string_lossy().contains(text) || String::from_utf8_lossy(&bytes).contains(text)
+    };
+    let files = nodes.iter().flat_map(|node| files_below(node));
+    let files = files.filter(|path| !path.to_string_lossy().contains("/models/"));
+    files.chain(bucket).filter(has_text).collect()
+}
+
+fn job(cluster: &Production, id: &str) -> Value {
+    cluster.until_job(PRIMARY, id, |job| job["phase"] == "succeeded")
+}
+
+fn status(cluster: &Production, node: u64, path: &str) -> u16 {
+    cluster.http(node, &cluster.admin_key, path, None).0
+}
+
+#[test]
+fn an_erased_tenant_leaves_no_trace_although_a_node_was_down() {
+    let Some(mut cluster) = toy() else { return };
+    let plain = cluster.submit(PRIMARY, &request("a PRIVATE cat"));
+    let (kept, _) = keep(&cluster, request("a PRIVATE dog"));
+    let (shared, image) = keep(&cluster, request("a logo"));
+    let digests = [&plain, &kept].map(|id| job(&cluster, id)["images"][0]["digest"].clone());
+    let twin = cluster.http(PRIMARY, &cluster.admin_key, "/api/v1/jobs", Some(&request("a logo")));
+    let twin: Value = serde_json::from_slice(&twin.1).unwrap();
+    let twin_image = format!("/api/v1/jobs/{}/images/0", twin["id"].as_str().unwrap());
+    eventually("the twin ends", || (status(&cluster, PRIMARY, &twin_image) == 200).then_some(()));
+
+    let purge = cluster.cli(&["job", "purge", &kept, "--yes"]);
+    assert!(purge.text.contains("still served"), "{}", purge.text);
+    let backup = back_up(&cluster);
+    cluster.cli(&["queue", "pause"]).ok();
+    let queued = cluster.submit(PRIMARY, &request("a PRIVATE fox"));
+
+    let erase = ["erase", "--tenant", "app"];
+    let plan = cluster.cli(&[&erase[..], &["--dry-run"]].concat()).ok();
+    assert!(plan.contains("3 jobs in the cluster, 2 in object storage"), "{plan}");
+    assert_eq!(cluster.cli(&erase).code, 2, "it needs a confirmation");
+    assert_ne!(cluster.cli_as(&cluster.app_key, &[&erase[..], &["--yes"]].concat()).code, 0);
+    assert!(!traces(&cluster, "PRIVATE").is_empty());
+
+    cluster.kill(&[STANDBY]);
+    let partial = cluster.cli(&[&erase[..], &["--yes", "--timeout", "10s"]].concat());
+    assert_eq!(partial.code, 7, "{}", partial.text);
+    cluster.start_with_model(STANDBY);
+    eventually("the node that returns clears itself", || {
+        traces(&cluster, "PRIVATE").is_empty().then_some(())
+    });
+
+    let done = cluster.cli(&[&erase[..], &["--yes", "-o", "json"]].concat()).ok();
+    let done: Value = serde_json::from_str(&done).unwrap();
+    assert_eq!(done["outcome"], "complete");
+    let listed = done["backups"].as_array().unwrap().iter().find(|it| it["place"] == *backup);
+    assert!(listed.is_some_and(|it| it["kept_until_ms"].as_u64() > it["made_ms"].as_u64()));
+
+    for node in [PRIMARY, STANDBY] {
+        for id in [&plain, &kept, &shared, &queued] {
+            assert_eq!(status(&cluster, node, &format!("/api/v1/jobs/{id}")), 404);
+        }
+        for digest in digests.iter().map(|digest| digest.as_str().unwrap()) {
+            assert_eq!(status(&cluster, node, &format!("/api/v1/artifacts/{digest}")), 404);
+        }
+        assert_eq!(cluster.http(node, &cluster.admin_key, &twin_image, None).1, image);
+    }
+    assert_eq!(traces(&cluster, "/app/"), [] as [PathBuf; 0]);
+    assert!(cluster.get(PRIMARY, "/api/v1/trail").to_string().contains("erase tenant"));
+
+    // The rewritten databases open again.
+    cluster.kill(&Production::NODES);
+    cluster.start_all();
+    assert_eq!(status(&cluster, PRIMARY, &twin_image), 200);
+}
+
+#[test]
+fn one_kept_job_is_taken_down_with_its_signed_link() {
+    let Some(cluster) = toy() else { return };
+    let (other, image) = keep(&cluster, request("a cat"));
+    let (kept, _) = keep(&cluster, request("a PRIVATE dog"));
+    let link = job(&cluster, &kept)["images"][0]["url"].as_str().unwrap().to_owned();
+    assert_eq!(cluster.http(PRIMARY, "", &link, None).0, 200);
+
+    cluster.cli(&["erase", "--job", &kept, "--yes"]).ok();
+
+    assert_eq!(cluster.http(PRIMARY, "", &link, None).0, 404);
+    assert_eq!(traces(&cluster, "PRIVATE"), [] as [PathBuf; 0]);
+    assert_eq!(cluster.image(STANDBY, &other), image);
+    assert_eq!(cluster.cli(&["erase", "--job", &kept, "--yes"]).code, 3);
+}

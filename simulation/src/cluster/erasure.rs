@@ -1,0 +1,178 @@
+//! I61: a tenant is erased amid the faults. It stays erased, and another tenant loses nothing.
+//!
+//! The tenant has jobs that are finished, kept, purged and still queued. One of its images is also
+//! the other tenant's. The checks look at the disks and the bucket, and never ask the product.
+
+use super::clients::{job_id, submission};
+use super::context::{Context, persist, retry};
+use super::features::{Feature, Task};
+use super::plan::{Act, ActKind, Plan};
+use super::rest::{Broken, Machine, id_in_state};
+use crate::world::Rng;
+use atelier_client::{Author, Client, Error, JobRequest};
+use atelier_state::{Archive, Command, Digest, JobId, Phase, features};
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// The tenant that is erased.
+pub(crate) const LEAVER: &str = "leaver";
+/// Only its prompts have this word.
+const SECRET: &str = "confidential";
+
+/// Its job with the other tenant's prompt and seed, and that tenant's job.
+const SHARED: u64 = 800_000;
+const TWIN: u64 = 800_001;
+/// Its jobs that get time to finish, and those that are submitted just before the erasure.
+const EARLY: Range<u64> = 800_002..800_006;
+const LATE: Range<u64> = 800_006..800_012;
+
+/// Adds an erasure to half of the plans that have a bucket and can keep its jobs.
+pub(super) fn draw(rng: &mut Rng, mut plan: Plan) -> Plan {
+    let (features, heal_ms) = (plan.features(), plan.shape.heal_ms);
+    let is_suitable = features.contains(&Feature::Bucket)
+        && !features.contains(&Feature::TightRetention)
+        && !plan.has_old_disk();
+    if is_suitable && rng.chance(50) {
+        let kind = ActKind::Run { task: Task::EraseTenant };
+        plan.acts.push(Act { at_ms: rng.between(heal_ms / 10..=heal_ms / 2), kind });
+        plan.acts.sort_by_key(|act| act.at_ms);
+    }
+    plan
+}
+
+/// Gives the tenant its jobs, erases it, and waits until the cluster reports that as complete.
+pub(super) async fn run(context: &Context, client: &Client) -> Option<()> {
+    let upgraded =
+        |_| async { context.newest().filter(|it| it.state.features() >= features::RESILIENCE) };
+    retry(upgraded).await?;
+
+    let shared = |number, tenant| submission(number).prompt("logo").seed(1).tenant(tenant);
+    let mut early = vec![shared(SHARED, LEAVER).keep(true), shared(TWIN, "stayer")];
+    early.extend(EARLY.map(private_job));
+    submit(client, &early).await?;
+    let is_archived = |_| async {
+        let view = context.newest()?;
+        view.state
+            .job(id_in_state(EARLY.start))
+            .filter(|it| it.archive == Archive::Archived)
+            .map(drop)
+    };
+    if retry(is_archived).await.is_some() {
+        let purged = client.purge(&[job_id(EARLY.start)], &Author::default()).await;
+        purged.is_ok().then(|| context.count("a purged result is erased"));
+    }
+    submit(client, &Vec::from_iter(LATE.map(private_job))).await?;
+
+    let scope = persist(|_| async { client.plan_erasure(Some(LEAVER), None).await.ok() }).await;
+    persist(|_| async { client.erase(&scope, &Author::default()).await.ok() }).await;
+    let begun_ms = context.now_ms();
+    persist(|_| async { client.erasure_progress(&scope).await.ok()?.is_none().then_some(()) })
+        .await;
+
+    context.ledger().is_erased = true;
+    if context.has_faults(begun_ms, context.now_ms()) {
+        context.count("an erasure outlasts a fault");
+    }
+    if let Err(detail) = check_bucket(context) {
+        context.onlooker.accuse("erased", detail);
+    }
+    Some(())
+}
+
+/// Every other one is kept.
+fn private_job(number: u64) -> JobRequest {
+    let job = submission(number).prompt(format!("{SECRET} {number}"));
+    job.tenant(LEAVER).keep(number.is_multiple_of(2))
+}
+
+/// Returns `None` if the cluster does not accept the batch within a minute.
+async fn submit(client: &Client, batch: &[JobRequest]) -> Option<()> {
+    retry(|_| async { client.submit_requests(batch).await.ok() }).await.map(drop)
+}
+
+/// After healing, checks that nothing has returned, and that the other tenant has its image.
+pub(super) async fn judge(context: &Context, members: &[u64]) -> Result<(), Broken> {
+    if !context.ledger().is_erased {
+        return Ok(());
+    }
+    let broken = |detail| ("erased", detail);
+    check_bucket(context).map_err(broken)?;
+    check_disks(context, members).map_err(broken)?;
+
+    for (number, machine) in own_jobs().zip(members.iter().cycle()) {
+        let client = context.client_of(&context.operator, *machine);
+        let read = |_| async {
+            match client.job_info(job_id(number)).await {
+                Ok(_) => Some(true),
+                Err(Error::NotFound { .. }) => Some(false),
+                Err(_) => None,
+            }
+        };
+        if retry(read).await == Some(true) {
+            return Err(broken(format!("machine {machine} still serves job {number}")));
+        }
+    }
+    check_twin(context, members).map_err(broken)
+}
+
+fn own_jobs() -> impl Iterator<Item = u64> {
+    EARLY.chain(LATE).chain([SHARED])
+}
+
+/// A restored copy of the cluster may run and keep the jobs again; its names have a lineage.
+fn check_bucket(context: &Context) -> Result<(), String> {
+    let names = context.bucket().map(|bucket| bucket.names()).unwrap_or_default();
+    match names.iter().find(|name| name.contains(LEAVER) && !name.contains('@')) {
+        Some(name) => Err(format!("the bucket still has {name}")),
+        None => Ok(()),
+    }
+}
+
+fn check_disks(context: &Context, members: &[u64]) -> Result<(), String> {
+    let private = BTreeSet::from_iter(EARLY.chain(LATE).map(id_in_state));
+    let (images, is_resent) = read_log(context, &private);
+    for host in members.iter().map(|machine| context.host(*machine)) {
+        if !is_resent && host.hardware.disk.image().contains(SECRET.as_bytes()) {
+            return Err(format!("the disk of machine {} still has a prompt", host.id));
+        }
+        if let Some(image) = images.iter().find(|image| host.holds(**image)) {
+            return Err(format!("machine {} still has the image {image}", host.id));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the results of some jobs, and whether a delayed copy of a request for one of them has
+/// entered the log after the tenant's last job was deleted.
+fn read_log(context: &Context, jobs: &BTreeSet<JobId>) -> (Vec<Digest>, bool) {
+    let last = context.newest().map(|view| view.applied).unwrap_or_default();
+    let (mut state, mut images, mut is_resent) = (atelier_state::State::new(), Vec::new(), false);
+    for (index, entry) in (1..).map(atelier_state::LogIndex).zip(context.onlooker.log(last)) {
+        for command in &entry.commands {
+            state.apply(index, command);
+            match command.action() {
+                Command::Complete(it) if jobs.contains(&it.job) => {
+                    let results = state.job(it.job).into_iter().flat_map(|job| &job.artifacts);
+                    images.extend(results.map(|result| result.digest));
+                }
+                Command::Submit(it) if jobs.contains(&it.job) => {
+                    is_resent |= state.forgotten_keys().any(|key| key.job == it.job);
+                }
+                _ => {}
+            }
+        }
+        state.mark_applied(index);
+    }
+    (images, is_resent)
+}
+
+fn check_twin(context: &Context, members: &[u64]) -> Result<(), String> {
+    let view = context.newest().ok_or("no node runs")?;
+    let job = view.state.job(id_in_state(TWIN)).ok_or("the other tenant's job is gone")?;
+    let is_held = |image: Digest| members.iter().any(|it| context.host(*it).holds(image));
+    match &job.phase {
+        Phase::Cancelled => Err("the other tenant's job was cancelled".to_owned()),
+        _ if job.artifacts.iter().all(|image| is_held(image.digest)) => Ok(()),
+        _ => Err("no member has the other tenant's image".to_owned()),
+    }
+}
