@@ -197,6 +197,14 @@ test("only masked keeps a large photograph's size, and reuse restores it", async
   expect(sizeOf(asked.uploads[2] ?? SKY)).toEqual([2400, 600]);
 });
 
+test("the names of the language and zoom buttons contain their visible text", async ({ page }) => {
+  await open(page);
+  await expectAccessible(page, ["label-content-name-mismatch"]);
+  await openPainter(page);
+  await button(page, "Zoom in").click();
+  await expectAccessible(page, ["label-content-name-mismatch"]);
+});
+
 test("outpainting is previewed, starts at strength 1, and is reused", async ({ page }) => {
   const asked = await follow(page);
   await open(page);

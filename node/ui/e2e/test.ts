@@ -81,9 +81,9 @@ export function unheard(what: string): string {
   return `${what} ${Date.now().toString(36)}`;
 }
 
-export async function expectAccessible(page: Page): Promise<void> {
-  // Off by default. Speech input needs a control's visible text in its name.
-  const rules = { "label-content-name-mismatch": { enabled: true } };
+/** `extra` names rules that axe-core leaves off by default. */
+export async function expectAccessible(page: Page, extra: string[] = []): Promise<void> {
+  const rules = Object.fromEntries(extra.map((id) => [id, { enabled: true }]));
   const { violations } = await new AxeBuilder({ page }).options({ rules }).analyze();
   expect(violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html).join(" | ")}`)).toEqual([]);
 }
