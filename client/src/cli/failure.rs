@@ -183,7 +183,7 @@ impl From<ConnectError> for Failure {
 }
 
 /// What is missing where an address that cannot be used begins with https.
-pub(crate) fn wants_tls(address: &str) -> Option<String> {
+fn wants_tls(address: &str) -> Option<String> {
     let hint = || "https needs the certificate of the cluster's CA: --ca FILE".to_owned();
     address.trim().starts_with("https://").then(hint)
 }

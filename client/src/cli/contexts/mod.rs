@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use atelier_files::atomic::{self, Durability};
 use serde::{Deserialize, Serialize};
 
-use crate::cli::address::address;
+use crate::cli::address::{node_url, of_member};
 use crate::cli::connection::args::{Connection, ENDPOINT_DEFAULT};
 use crate::cli::connection::context::Context;
 use crate::cli::connection::credential::{SavedKey, redact};
 use crate::cli::connection::tls::TlsFiles;
-use crate::cli::failure::{Exit, Failure, wants_tls};
+use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::cluster::ContextView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note};
@@ -200,13 +200,10 @@ fn list(context: &Context, known: &Contexts) -> Result<Exit, Failure> {
 
 fn check_endpoints(endpoints: &[String], speaks_tls: bool) -> Result<(), Failure> {
     for endpoint in endpoints {
-        // With TLS both schemes mean the same.
-        let plain = endpoint.strip_prefix("https://").filter(|_| speaks_tls);
-        let plain = plain.map_or_else(|| endpoint.clone(), |place| format!("http://{place}"));
-        address(&plain).map_err(|expected| {
+        node_url(endpoint).map_err(|expected| {
             Failure::new(Exit::Usage, format!("{endpoint:?} is not a valid endpoint: {expected}"))
-                .hints(wants_tls(endpoint))
         })?;
+        of_member(endpoint, speaks_tls, "--ca FILE")?;
     }
     Ok(())
 }
