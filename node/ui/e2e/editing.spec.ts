@@ -159,8 +159,25 @@ test("a mask is loaded with its greys, and feathered", async ({ page }) => {
   const row = await generate(page, asked, "feathered");
   await expect(state(row)).toHaveText(/^Done/);
   expect(asked.orders[0]).toMatchObject({ mask_blur: 6 });
-  const sent = await measure(page, asked.uploads[1]);
+  const sent = await measure(page, asked.uploads.at(-1));
   expect(sent).toMatchObject({ levels: [0, 102], x: { middle: 144, length: 96 } });
+});
+
+test("a mask with the size of the input keeps that size", async ({ page }) => {
+  const asked = await follow(page);
+  await open(page);
+  const photo = png(2101, 75, [20, 90, 60]);
+  const middle = (await openPainter(page, photo))(0.5, 0.5);
+  await page.mouse.click(middle.x, middle.y);
+  await button(page, "Done").click();
+  await expect(page.getByText("The result is 2101 × 75.")).toBeVisible();
+
+  const row = await generate(page, asked, "same as input");
+  await expect(state(row)).toHaveText(/^Done/);
+  expect(asked.orders[0]).not.toHaveProperty("width");
+  expect(asked.uploads[0]?.equals(photo)).toBe(true);
+  await reuse(page, row);
+  await expect(page.getByText("The result is 2101 × 75.")).toBeVisible();
 });
 
 test("only masked keeps a large photograph's size, and reuse restores it", async ({ page }) => {
@@ -170,7 +187,6 @@ test("only masked keeps a large photograph's size, and reuse restores it", async
   const middle = (await openPainter(page, photo))(0.5, 0.5);
   await page.mouse.click(middle.x, middle.y);
   await button(page, "Done").click();
-  await expect(page.getByText("sent as 2048 × 512")).toBeVisible();
   await section(page, "Inpainting").click();
   await field(page, "Inpaint area").selectOption("only masked");
   await field(page, "Padding").fill("48");
