@@ -119,7 +119,7 @@ impl Sweep<'_> {
             }
         }
 
-        let result = self.layout.result_of(object);
+        let result = self.layout.result_in(object);
         for image in images {
             let directory = image_index(self.state, image.digest, None);
             parts.blobs.delete(&format!("{directory}/{result}.{}", image.file)).await?;

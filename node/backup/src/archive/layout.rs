@@ -58,7 +58,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Returns the `<result>` of an object's name.
-    pub(super) fn result_of<'n>(&self, object: &'n str) -> &'n str {
+    pub(super) fn result_in<'n>(&self, object: &'n str) -> &'n str {
         let folder = object.rsplit_once('/').map_or(object, |(folder, _)| folder);
         folder.splitn(3, '/').last().unwrap_or_default()
     }
