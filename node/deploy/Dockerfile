@@ -1,14 +1,31 @@
-# Atelier's two images, the targets `cpu` and `cuda`. `make images` builds both. The context is a
-# directory with one Debian package of Atelier:
+# Atelier's two images, the targets `cpu` and `cuda`. The context is a checkout, which is compiled, or a
+# directory with one Debian package of Atelier, as in `make images`:
 #
+#   docker build -f node/deploy/Dockerfile -t atelier .
 #   docker build -f node/deploy/Dockerfile --target cpu -t atelier target/package
+#
+# Dockerfile.cuda is Dockerfile without its last stage.
 
-# Debian or Ubuntu, with glibc 2.28 or later.
+# Debian or Ubuntu, with glibc 2.28 or later. Compiling a checkout needs Debian 13's rustup and Node.js.
 ARG BASE=docker.io/library/debian:trixie-slim
+
+# One stage serves both contexts, so a package needs no other base image, and no builder has to skip a stage.
+FROM $BASE AS package
+WORKDIR /context
+COPY . .
+RUN if [ -e Cargo.toml ]; then \
+        apt-get update \
+        && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
+            build-essential ca-certificates nodejs npm rustup \
+        && rustup toolchain install 1.95 --profile minimal \
+        && RUSTUP_TOOLCHAIN=1.95 make package \
+        && mv target/package/atelier_*.deb . \
+        && rm -rf target; \
+    fi
 
 FROM $BASE AS installed
 # Not a bind mount: buildah's cache ignores its contents, and would keep an earlier package.
-COPY atelier_*.deb /package/
+COPY --from=package /context/atelier_*.deb /package/
 # Volumes and the Kubernetes manifests rely on the id 1000, so the user is created before the
 # package would choose another. Ubuntu's images already have a user with that id.
 RUN groupadd --non-unique --gid 1000 atelier \
@@ -17,6 +34,7 @@ RUN groupadd --non-unique --gid 1000 atelier \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
         ca-certificates curl /package/atelier_*.deb \
     && rm -rf /var/lib/apt/lists/* \
+    && ln -s /usr/bin/atelier /usr/bin/atelierd /usr/local/bin/ \
     && install -d -o atelier -g atelier /var/lib/atelier /var/cache/atelier
 ENV HOME=/var/lib/atelier HF_HOME=/var/cache/atelier/huggingface
 USER 1000:1000

@@ -1,7 +1,8 @@
 # Three nodes on one Docker host. See docs/deployment.md.
 #
-#   make package images CUDA=0
-#   docker compose -f node/deploy/compose.yaml up --wait
+#   docker compose -f node/deploy/compose.yaml up --build --wait
+#
+# Without --build, it uses the image `atelier` if there is one, such as that of `make images`.
 name: atelier
 
 x-node: &node
@@ -27,6 +28,10 @@ x-environment: &environment
 services:
   peer-1:
     <<: *node
+    # For all three, because concurrent builds of one tag conflict.
+    build:
+      context: ../..
+      dockerfile: node/deploy/Dockerfile
     environment:
       <<: *environment
       ATELIER_NODE: "1"

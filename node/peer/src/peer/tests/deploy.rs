@@ -5,6 +5,7 @@ use atelier_http::paths_of_tests;
 use std::path::Path;
 
 const MANIFEST: &str = include_str!("../../../../deploy/kubernetes.yaml");
+const DOCKERFILE: &str = include_str!("../../../../deploy/Dockerfile");
 
 /// Each value of a key in the manifest.
 fn values(key: &str) -> Vec<&'static str> {
@@ -72,4 +73,27 @@ fn the_probes_of_the_manifest_are_asked_at_paths_that_there_are() {
     assert_eq!(paths, ["/startupz", "/livez", "/readyz"]);
     let served = paths_of_tests();
     assert!(paths.iter().all(|path| served.contains(&("get", path))), "{served:?}");
+}
+
+#[test]
+fn the_cuda_dockerfile_is_the_other_one_up_to_its_cuda_stage() {
+    let cuda = include_str!("../../../../deploy/Dockerfile.cuda");
+    assert!(DOCKERFILE.starts_with(cuda), "copy the changes of Dockerfile to Dockerfile.cuda");
+    assert_eq!(cuda.lines().rfind(|it| it.starts_with("FROM ")), Some("FROM installed AS cuda"));
+}
+
+#[test]
+fn compose_builds_the_checkout_with_the_rust_version_that_it_needs() {
+    let compose = include_str!("../../../../deploy/compose.yaml");
+    let value =
+        |key: &str| compose.lines().find_map(|line| line.trim().strip_prefix(key)).expect(key);
+    let context = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(value("context: "));
+    let read = |name: &str| std::fs::read_to_string(context.join(name)).expect(name);
+    assert_eq!(read(value("dockerfile: ")), DOCKERFILE);
+
+    let manifest = read("Cargo.toml");
+    let version = manifest.lines().find_map(|line| line.strip_prefix("rust-version = "));
+    let version = version.expect("the workspace names one").trim_matches('"');
+    assert!(DOCKERFILE.contains(&format!("toolchain install {version} ")));
+    assert!(DOCKERFILE.contains(&format!("RUSTUP_TOOLCHAIN={version} ")));
 }
