@@ -107,7 +107,7 @@ impl Client {
     }
 
     /// Uploads an input image for later jobs: a PNG, JPEG or WebP of at most 64 MiB and 50
-    /// megapixels. It is stored as a PNG, for ten minutes after its last use by a submission.
+    /// megapixels. It is stored as a PNG, for at least ten minutes after its last use.
     /// [`Client::upload_image`] has no such limit.
     ///
     /// # Errors

@@ -106,6 +106,30 @@ async fn a_tenant_gets_a_quarter_of_the_store_until_its_uploads_are_collected() 
 }
 
 #[tokio::test]
+async fn an_upload_outlives_its_ten_minutes_while_a_job_uses_it() {
+    let mut node = Node::new();
+    let status = RaftStatus { node: NODE, leader: Some(NODE), ..RaftStatus::default() };
+    node.parts.status = watch::channel(status).1;
+    node.artifacts = open(&node.parts);
+
+    // More than ten minutes pass before each upload.
+    let used = node.upload("a", 1).await.expect("stored");
+    node.submit(JobId(1), used);
+    node.succeed(JobId(1));
+    node.upload("b", 2).await.expect("stored");
+    let fresh = node.upload("c", 3).await.expect("stored");
+    let remaining = async || {
+        node.artifacts.collect().await.expect("collected");
+        let stored = node.parts.shelf.list().await.expect("listed");
+        BTreeSet::from_iter(stored.into_iter().map(|(digest, _)| digest))
+    };
+    assert_eq!(remaining().await, [used, fresh].into());
+
+    node.apply(&Command::Forget(atelier_state::Forget { jobs: vec![JobId(1)] }));
+    assert_eq!(remaining().await, [fresh].into());
+}
+
+#[tokio::test]
 async fn a_store_that_one_tenants_results_fill_takes_the_inputs_of_another() {
     let node = Node::new();
     node.submit(JobId(1), Digest([1; 32]));
