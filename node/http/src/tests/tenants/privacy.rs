@@ -10,7 +10,7 @@ fn has(bytes: &[u8], part: &str) -> bool {
 }
 
 impl Door {
-    async fn set(&self, key: &str, value: Value) {
+    async fn set_value(&self, key: &str, value: Value) {
         let response = self.configure(json!({ key: value })).await;
         assert_eq!(response.status, StatusCode::OK, "{:?}", response.body);
     }
@@ -61,7 +61,7 @@ async fn one_setting_keeps_the_prompt_out_of_every_image() {
     let door = closed();
     assert!(door.delivered_cats().await.iter().all(|image| has(image, "a cat")));
 
-    door.set("images.hide_prompts", json!(true)).await;
+    door.set_value("images.hide_prompts", json!(true)).await;
     for image in door.delivered_cats().await {
         assert!(atelier_imaging::decode(&image).is_ok() && !has(&image, "a cat"));
     }
@@ -70,7 +70,7 @@ async fn one_setting_keeps_the_prompt_out_of_every_image() {
 #[tokio::test(start_paused = true)]
 async fn a_signed_stream_has_no_webhook_and_no_hidden_prompt() {
     let door = with_pool().await;
-    door.set("webhooks.allow", json!(["https://shop.test"])).await;
+    door.set_value("webhooks.allow", json!(["https://shop.test"])).await;
     let body = json!({
         "prompt": "a cat", "guidance": 2, "negative_prompt": "a dog", "webhook": "https://shop.test/hook",
     });
@@ -78,7 +78,7 @@ async fn a_signed_stream_has_no_webhook_and_no_hidden_prompt() {
     let shown = |events: Told| ["shop.test", "a cat", "a dog"].map(|it| has(&events.body, it));
     assert_eq!(shown(door.get(&signed).await), [false, true, true]);
 
-    door.set("images.hide_prompts", json!(true)).await;
+    door.set_value("images.hide_prompts", json!(true)).await;
     for header in ["", "Bearer sk-anything"] {
         let events = door.send(with(empty("GET", &signed), "authorization", header)).await;
         assert!(has(&events.body, "event: cancelled"));
@@ -97,7 +97,7 @@ async fn a_signed_stream_has_no_webhook_and_no_hidden_prompt() {
 #[tokio::test(start_paused = true)]
 async fn only_its_tenants_and_operators_see_a_private_lora() {
     let door = with_loras();
-    door.set("loras.tenants.ada/brand", json!(["ada"])).await;
+    door.set_value("loras.tenants.ada/brand", json!(["ada"])).await;
     for path in ["/api/v1/loras", "/sdapi/v1/loras", "/api/v1/capabilities"] {
         for (user, sees) in [(ADA, true), (BOB, false), (ROOT, true)] {
             let list = door.get_as(user, path).await.body;
@@ -105,14 +105,14 @@ async fn only_its_tenants_and_operators_see_a_private_lora() {
         }
     }
 
-    door.set("loras.tenants.ada/brand", json!(["*"])).await;
+    door.set_value("loras.tenants.ada/brand", json!(["*"])).await;
     assert!(has(&door.get_as(BOB, "/api/v1/loras").await.body, "brand"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn to_other_tenants_a_private_lora_is_like_a_missing_one() {
     let (door, without) = (with_loras(), with_loras());
-    door.set("loras.tenants.ada/brand", json!(["ada"])).await;
+    door.set_value("loras.tenants.ada/brand", json!(["ada"])).await;
     without.change_registry(RegistryChange::SetLora("ada/brand".to_owned(), None));
 
     let hashes = format!("a cat\nSteps: 8, Seed: 1, Lora hashes: \"brand: {}\"", "0".repeat(64));
@@ -144,7 +144,7 @@ async fn a_failed_job_is_not_retried_with_a_lora_that_has_become_private() {
     door.log.apply(&[Command::Fail(fail)]);
 
     for (tenant, jobs) in [("ada", 1), ("bob", 2)] {
-        door.set("loras.tenants.ada/brand", json!([tenant])).await;
+        door.set_value("loras.tenants.ada/brand", json!([tenant])).await;
         let response = door.send(by(BOB, empty("POST", &format!("{JOBS}/{job}/retry")))).await;
         assert_eq!((door.jobs(), has(&response.body, "lora_unknown")), (jobs, jobs == 1));
     }
