@@ -98,9 +98,19 @@ def test_a_named_job_runs_once_even_after_its_deletion(cluster, client, tag, nam
     with pytest.raises(atelier.ConflictError):
         client.submit("a dog", **options)
     client.delete(job)
-    with pytest.raises(atelier.NotFoundError, match="was deleted"):
+    with pytest.raises(atelier.NotFoundError, match="was deleted") as raised:
         client.submit(tag, **options)
+    assert raised.value.job_id == job.id
     assert not cluster.jobs(tag)
+
+
+def test_a_deleted_job_that_an_older_node_reports_as_queued_is_not_found(cluster, relay):
+    job_id = atelier.new_job_id()
+    responses = [httpx.Response(202, json={"id": job_id, "phase": "queued", "submitted_ms": 0})]
+    older = relay("/jobs", lambda forward: responses.pop() if responses else forward())
+    with pytest.raises(atelier.NotFoundError, match="was deleted") as raised:
+        cluster.client(older.url).submit("a cat", idempotency_key="again")
+    assert raised.value.job_id == job_id
 
 
 @pytest.mark.parametrize("state", ["frozen", "cut off", "stopping"])

@@ -1,5 +1,6 @@
 import datetime
 import math
+import pickle
 
 import httpx
 import pytest
@@ -37,14 +38,27 @@ def test_a_waiting_job_has_its_reason_and_counts_for_scaling(cluster, connect):
 
 def test_a_daily_limit_fails_at_once(cluster):
     key = cluster.cli("key", "create", "trial", "--role", "generate", "--images-per-day", "1")
-    with cluster.client(api_key=key, retry_timeout=0) as client:
-        with pytest.raises(atelier.InvalidRequestError, match="may request 1 a day"):
-            client.submit("a cat", count=2, **SMALL)
-        # The limit starts again at midnight, which this test may cross once.
-        with pytest.raises(atelier.KeyLimitError) as raised:
-            _ = [client.submit("a cat", **SMALL) for _ in range(3)]
+    client = cluster.client(api_key=key, retry_timeout=0)
+    # The limit starts again at midnight, which this test may cross once.
+    with client, pytest.raises(atelier.KeyLimitError) as raised:
+        _ = [client.submit("a cat", **SMALL) for _ in range(3)]
     assert raised.value.status == 429
     assert 0 < raised.value.retry_after <= 86_400
+
+
+@pytest.mark.parametrize("caught", ["KeyLimitError", "InvalidRequestError"])
+def test_a_job_above_the_daily_limit_is_both_errors_and_is_not_retried(cluster, relay, caught):
+    name = caught.lower()
+    key = cluster.cli("key", "create", name, "--role", "generate", "--images-per-day", "1")
+    proxy = relay()
+    client = cluster.client(proxy.url, api_key=key, retry_timeout=math.inf)
+    with client, pytest.raises(getattr(atelier, caught), match="may request 1 a day") as raised:
+        client.submit("a cat", count=2, **SMALL)
+
+    assert len(proxy.sent("/jobs")) == 1
+    error = pickle.loads(pickle.dumps(raised.value))
+    assert isinstance(error, getattr(atelier, caught))
+    assert 0 < error.retry_after <= 86_400
 
 
 def test_an_older_node_is_named_as_the_cause(cluster, relay):

@@ -53,7 +53,8 @@ def test_a_job_without_images_raises_with_its_state(cluster, client):
             client.wait(client.cancel(client.submit("a cat")))
         with pytest.raises(atelier.JobFailedError, match="deadline") as raised:
             client.generate("a cat", deadline_s=1)
-    assert pickle.loads(pickle.dumps(raised.value)).job.phase == "failed"
+    job = pickle.loads(pickle.dumps(raised.value)).job
+    assert (job.phase, job.error_code) == ("failed", "deadline_missed")
 
 
 def test_list_pages_lazily_and_filters(cluster, connect, relay, tag, monkeypatch):
@@ -88,6 +89,8 @@ def test_a_kept_job_outlives_delete_and_purge(cluster, client):
     assert kept.id in [job.id for job in client.list(kept=True)]
     assert kept.id in [job.id for job in client.list(purged=True)]
     assert client.wait(kept.id).images[0].bytes == kept.images[0].bytes
+    assert kept.images[0].object is None
+    assert re.fullmatch(rf"results/.*{kept.id}.*\.png", client.get(kept).images[0].object)
 
 
 def test_each_warning_is_reported_once_at_the_callers_line(cluster, client):

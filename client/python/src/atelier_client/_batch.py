@@ -17,7 +17,7 @@ from ._runtime import Runner, Task
 from ._sigterm import cancelling_on_sigterm
 from ._warnings import in_thread
 
-# Each job holds a connection, and a process commonly has 1,024 file descriptors.
+# Each job of the window holds its inputs and images in memory.
 _CONCURRENCY_MAX = 512
 # These would fail every later item too.
 _FATAL = (AuthenticationError, ConfigurationError, PermissionDeniedError)

@@ -33,6 +33,10 @@ class KeyLimitError(QueueFullError):
     """The API key has reached its jobs per minute or images per day. Retry after `retry_after`."""
 
 
+class JobAboveKeyLimitError(KeyLimitError, InvalidRequestError):
+    """The job alone exceeds the key's images per day. Programs catch it by either base class."""
+
+
 class UnavailableError(AtelierError):
     """No node served the request. If `job_id` is set, that job was accepted: `wait` for it."""
 

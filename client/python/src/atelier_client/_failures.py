@@ -18,6 +18,7 @@ _CA_HINT = (
     "pass the cluster's ca.pem as ca or ATELIER_CA, and use a host that the certificate names"
 )
 _KEY_LIMITS = ("key_jobs_limit", "key_images_limit")
+_DAY_S = 86_400
 
 _BY_STATUS: dict[int, type[errors.AtelierError]] = {
     400: errors.InvalidRequestError,
@@ -42,15 +43,18 @@ def from_response(response: httpx.Response) -> errors.AtelierError:
     except (ValueError, LookupError, TypeError):
         code, message, details = None, f"HTTP {status} {response.reason_phrase}", []
         is_native = False
+    wait = _retry_after(response.headers.get("Retry-After", ""))
     if not is_native and status < 500 and status not in (408, 413, 429):
         kind, message = errors.ConfigurationError, f"not Atelier's API ({message}); {URL_HINT}"
     elif any(detail["code"] in _KEY_LIMITS for detail in details):
         kind = errors.KeyLimitError
+    elif any(detail["code"] == "job_exceeds_key_limit" for detail in details):
+        # Handlers of `KeyLimitError` sleep for `retry_after`, so it is the rest of the day in UTC.
+        kind, wait = errors.JobAboveKeyLimitError, _DAY_S - time.time() % _DAY_S
     elif code in ("full", "busy"):
         kind = errors.QueueFullError
     elif status == 401:
         message = f"{message}; {_KEY_HINT}"
-    wait = _retry_after(response.headers.get("Retry-After", ""))
     return kind(redact(message), status=status, code=code, details=details, retry_after=wait)
 
 

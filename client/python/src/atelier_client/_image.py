@@ -74,12 +74,24 @@ class Image(Content):
     Attributes:
         seed: The seed of this image; 0 for a workflow's.
         digest: The BLAKE3 of the PNG without its metadata; `None` for a preview.
+        object: Its name in the bucket, below `storage.url`. `get` and `list(kept=True)` report it
+            for an archived job; otherwise it is `None`.
     """
 
-    def __init__(self, source: bytes | Download, seed: int, digest: str | None = None) -> None:
+    # For images that an earlier release has pickled.
+    object: str | None = None
+
+    def __init__(
+        self,
+        source: bytes | Download,
+        seed: int,
+        digest: str | None = None,
+        object: str | None = None,
+    ) -> None:
         super().__init__(source)
         self.seed = seed
         self.digest = digest
+        self.object = object
 
     def pil(self) -> PIL.Image.Image:
         """Returns a new Pillow image. Its `info["parameters"]` has the generation parameters."""

@@ -19,7 +19,7 @@ from ._progress import step_bar, waiting_note
 from ._request import Submission
 from ._retry import logger
 from ._transport import Transport
-from ._watch import Watch
+from ._watch import RawEvents, Watch
 from ._workflow import WorkflowSubmission
 
 T = TypeVar("T")
@@ -67,7 +67,7 @@ class Jobs:
             try:
                 return await self._submit(submission, waits_if_full)
             except errors.NotFoundError as error:
-                missing = _missing_input(error)
+                missing = _argument(error, "input_image_not_found", "digest")
                 if missing not in submission.uploads:
                     raise
             content = submission.uploads[missing]
@@ -92,8 +92,8 @@ class Jobs:
             try:
                 return await self._submit(submission, False, "/workflows")
             except errors.NotFoundError as error:
-                expired = (it for it in error.details if it["code"] == "workflow_input_not_found")
-                missing, reuploads = next((it["args"]["name"] for it in expired), ""), reuploads + 1
+                missing = _argument(error, "workflow_input_not_found", "name")
+                reuploads += 1
                 if missing not in names or reuploads > _REUPLOADS_MAX + len(names):
                     raise
 
@@ -116,9 +116,12 @@ class Jobs:
             error.job_id = submission.id
             error.args = (f"{error}\nrepeat the call with id={submission.id!r}",)
             raise
+        except errors.NotFoundError as error:
+            error.job_id = _argument(error, "key_job_deleted", "job") or None
+            raise
         if data["submitted_ms"]:
             return self.parse(data)
-        # The node returned only the id: it is behind, or the job no longer exists.
+        # The node returned only the id: it is behind, or it is of 0.3.0 and the job is gone.
         try:
             return await self.call("GET", data["id"])
         except errors.NotFoundError as error:
@@ -164,7 +167,8 @@ class Jobs:
         async def until_finished() -> Job:
             nonlocal latest
             with step_bar(progress) as show:
-                async with aclosing(self.watch(job_id, previews=False)) as events:
+                raw = Watch(self._transport, job_id, previews=False).polled_events()
+                async with aclosing(self._parse_events(job_id, raw)) as events:
                     async for event in events:
                         latest = event.job
                         show(event)
@@ -178,9 +182,12 @@ class Jobs:
                 error.args = (f"{error}{waiting_note(latest)}",)
             raise
 
-    async def watch(self, job_id: str, *, previews: bool) -> AsyncGenerator[Event, None]:
+    def watch(self, job_id: str, *, previews: bool) -> AsyncGenerator[Event, None]:
+        return self._parse_events(job_id, Watch(self._transport, job_id, previews).events())
+
+    async def _parse_events(self, job_id: str, events: RawEvents) -> AsyncGenerator[Event, None]:
         with _about(job_id):
-            async with aclosing(Watch(self._transport, job_id, previews).events()) as events:
+            async with aclosing(events):
                 async for name, data in events:
                     yield self._parse_event(name, data)
 
@@ -224,7 +231,12 @@ def parse_job(data: Any, source: Callable[[str, int, str], Download]) -> Job:
         Job,
         data,
         images=[
-            Image(source(data["id"], index, it["media_type"]), it["seed"], it["digest"])
+            Image(
+                source(data["id"], index, it["media_type"]),
+                it["seed"],
+                it["digest"],
+                it.get("object"),
+            )
             for index, it in enumerate(data["images"])
             if it["media_type"] in _IMAGE_TYPES
         ],
@@ -243,10 +255,9 @@ async def within(timeout: float | None, job_id: str, wait: Callable[[], Awaitabl
         raise errors.WaitTimeoutError(message, job_id=job_id) from None
 
 
-def _missing_input(error: errors.NotFoundError) -> str:
-    """Returns the digest of the input image that a submission lacks; empty for another cause."""
-    missing = (it for it in error.details if it["code"] == "input_image_not_found")
-    return next((str(it["args"]["digest"]) for it in missing), "")
+def _argument(error: errors.AtelierError, code: str, name: str) -> str:
+    """Returns an argument of the error's detail with this code; empty if it has none."""
+    return next((str(it["args"][name]) for it in error.details if it["code"] == code), "")
 
 
 @contextmanager

@@ -69,7 +69,7 @@ class Attempts:
     def failed(self, failure: Failure) -> float:
         """Returns the seconds to wait before the next attempt, or raises the call's error."""
         error = self._record(failure)
-        if not isinstance(error, _RETRIED):
+        if not isinstance(error, _RETRIED) or isinstance(error, errors.InvalidRequestError):
             # Access is checked first, so a denial says nothing about an earlier attempt.
             is_unknown = self._may_be_applied and error.status in (401, 403)
             raise self._final_error(error) if is_unknown else error from None

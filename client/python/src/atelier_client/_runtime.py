@@ -2,10 +2,14 @@
 
 Blocking and asynchronous callers differ only in how they wait for a `Task`. They therefore share
 all logic, and a client works from any thread or event loop, including a notebook's.
+
+The loop has a thread of the operating system even under gevent. In a greenlet, the application
+would see it as its own running loop, and Django would refuse every database query.
 """
 
 import asyncio
 import atexit
+import importlib
 import os
 import sys
 import threading
@@ -60,7 +64,7 @@ class Runner:
     """Starts tasks and waits for them. With `blocking`, its coroutines never suspend."""
 
     def __init__(self, *, blocking: bool) -> None:
-        self._blocking = blocking
+        self.is_blocking = blocking
         self._is_closed = False
 
     async def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
@@ -81,10 +85,12 @@ class Runner:
         return task
 
     async def wait(self, task: Task[Any]) -> None:
+        # On Windows, Ctrl-C does not interrupt the main thread's wait. Other threads wake rarely,
+        # since there may be thousands; gevent takes a wait without any timeout for a deadlock.
+        timeout = 0.2 if threading.current_thread() is threading.main_thread() else 5
         while not task.finished.done():
-            if self._blocking:
-                # On Windows, Ctrl-C does not interrupt a wait.
-                futures.wait([task.finished], timeout=0.2)
+            if self.is_blocking:
+                futures.wait([task.finished], timeout)
             else:
                 await asyncio.wrap_future(task.finished)
 
@@ -128,6 +134,13 @@ def cancel_all() -> list[Task[Any]]:
     return tasks
 
 
+def unpatched(module: str, name: str) -> Any:
+    """Returns an item of the standard library as it was before gevent replaced it."""
+    if monkey := sys.modules.get("gevent.monkey"):
+        return monkey.get_original(module, name)
+    return getattr(importlib.import_module(module), name)
+
+
 class _ThreadPerCall(futures.ThreadPoolExecutor):
     """Unlike a pool, still resolves host names after the main thread has ended."""
 
@@ -148,13 +161,28 @@ class _ThreadPerCall(futures.ThreadPoolExecutor):
 def _loop() -> asyncio.AbstractEventLoop:
     pid = os.getpid()
     if pid not in _loops:
+        started = unpatched("queue", "SimpleQueue")()
+        unpatched("_thread", "start_new_thread")(_run_loop, (started.put,))
+        if error := started.get():
+            raise error
+    return _loops[pid]
+
+
+def _run_loop(report_start: Callable[[Exception | None], None]) -> None:
+    try:
+        threading.current_thread().name = _THREAD_NAME
+        # gevent ties a selector and its sockets to the thread that creates them.
         loop = asyncio.new_event_loop()
         loop.set_default_executor(_ThreadPerCall())
-        if _loops.setdefault(pid, loop) is loop:
-            threading.Thread(target=loop.run_forever, name=_THREAD_NAME, daemon=True).start()
-        else:
-            loop.close()
-    return _loops[pid]
+    except Exception as error:
+        report_start(error)
+        return
+
+    is_first = _loops.setdefault(os.getpid(), loop) is loop
+    report_start(None)
+    if is_first:
+        loop.run_forever()
+    loop.close()
 
 
 @atexit.register

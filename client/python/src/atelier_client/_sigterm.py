@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
-from ._runtime import cancel_all
+from ._runtime import cancel_all, unpatched
 
 # Long enough for a submission in flight, and then for cancelling its job.
 _CLEANUP_S_MAX = 25.0
@@ -48,7 +48,8 @@ def _terminate(number: int, _: object) -> None:
         # The interrupted code may hold a lock that the cleanup needs, hence the deadline.
         tasks, deadline = cancel_all(), time.monotonic() + _CLEANUP_S_MAX
         while time.monotonic() < deadline and not all(it.finished.done() for it in tasks):
-            time.sleep(_POLL_S)
+            # Under gevent the handler may interrupt the scheduler, which cannot yield.
+            unpatched("time", "sleep")(_POLL_S)
     finally:
         signal.raise_signal(number)
         # The first process of a container is not ended by a signal that it does not handle.

@@ -4,6 +4,7 @@ import asyncio
 import os
 import ssl
 import weakref
+from collections import defaultdict
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, suppress
 from typing import Any
@@ -15,7 +16,10 @@ from ._failures import from_response
 from ._retry import Attempts, Nodes
 from ._runtime import clean_up
 
-_IDLE_CONNECTIONS_MAX = 32
+# Further requests of a client wait for their turn. Event streams do not count.
+_REQUESTS_MAX = 32
+# httpcore counts busy connections as idle, so this includes the streams of waits.
+_IDLE_CONNECTIONS_MAX = 128
 _INTERRUPT_DELAY_S_MAX = 10.0
 _SMALL_BODY_BYTES_MAX = 32 * 1024
 # A node refuses an upload that falls so far behind this rate.
@@ -34,6 +38,7 @@ class Transport:
         # By process id: a forked child must neither use nor close its parent's connections.
         pools: dict[int, httpx.AsyncClient] = {}
         self._pools = pools
+        self._turns = defaultdict[int, asyncio.Semaphore](lambda: asyncio.Semaphore(_REQUESTS_MAX))
         weakref.finalize(self, clean_up, lambda: _close(pools)).atexit = False
 
     async def request(
@@ -50,13 +55,18 @@ class Transport:
         if writes and not self.nodes.is_verified:
             # A write to a wrong port would be reported as an unknown outcome.
             await self.request("GET", "/capabilities")
-        attempts = Attempts(self.nodes, writes=writes, waits_if_full=waits_if_full)
+        attempts = None
         while True:
-            attempt = _read(self.open(attempts, method, path, expect, **options), expect)
-            try:
-                return await (_uninterrupted(attempt) if writes else attempt)
-            except (AtelierError, httpx.RequestError) as failure:
-                pause = attempts.failed(failure)
+            async with self._turns[os.getpid()]:
+                # Only now, so that the wait for the first turn uses none of the retry timeout.
+                attempts = attempts or Attempts(
+                    self.nodes, writes=writes, waits_if_full=waits_if_full
+                )
+                attempt = _read(self.open(attempts, method, path, expect, **options), expect)
+                try:
+                    return await (_uninterrupted(attempt) if writes else attempt)
+                except (AtelierError, httpx.RequestError) as failure:
+                    pause = attempts.failed(failure)
             await asyncio.sleep(pause)
 
     async def read_current(self, path: str) -> Any:

@@ -4,7 +4,7 @@ import asyncio
 import inspect
 import warnings
 from collections.abc import Callable
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from typing import Any, TypeVar
 
 from ._runtime import Runner
@@ -32,7 +32,11 @@ async def in_thread(runner: Runner, function: Callable[..., T], *args: Any) -> T
         _deferred.set(deferred)
         return function(*args)
 
-    result = await runner.run(asyncio.to_thread(call))
+    if runner.is_blocking:
+        # Under gevent, a file that reads from a socket works only in the caller's thread.
+        result = copy_context().run(call)
+    else:
+        result = await runner.run(asyncio.to_thread(call))
     for warning in deferred:
         warn(warning)
     return result

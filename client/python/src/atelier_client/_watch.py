@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import os
+from collections import defaultdict
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from time import monotonic
@@ -18,8 +20,15 @@ from ._transport import Transport
 _QUIET_S_MAX = 15.0
 _STAGES = {"encode": 0, "denoise": 1, "decode": 2}
 _FINAL = {"succeeded": "completed", "failed": "failed", "cancelled": "cancelled"}
+# A process commonly has 1,024 file descriptors, and a node serves 1,024 requests of one client.
+_WAIT_STREAMS_MAX = 64
+_POLLS_PER_S_MAX = 100
 
 RawEvents = AsyncGenerator[tuple[str, Any], None]
+
+# By process id, because a forked child has none of its parent's waits.
+_streams = defaultdict[int, asyncio.Semaphore](lambda: asyncio.Semaphore(_WAIT_STREAMS_MAX))
+_waits: set[object] = set()
 
 
 class Watch:
@@ -34,6 +43,30 @@ class Watch:
         self._state: tuple[object, ...] = ()
         self._step: tuple[int, ...] = ()
         self._stage = ""
+
+    async def polled_events(self) -> RawEvents:
+        """Like `events`, but polls the job while the other waits of the process use every stream.
+
+        The oldest wait gets the next stream, since its job is likely to run next.
+        """
+        streams, pause = _streams[os.getpid()], 0.0
+        turn = asyncio.create_task(streams.acquire())
+        _waits.add(turn)
+        try:
+            while not (await asyncio.wait([turn], timeout=pause))[0]:
+                job = await self._transport.request("GET", self._path)
+                yield _FINAL.get(job["phase"], "queued"), {"job": job}
+                if job["phase"] in _FINAL:
+                    return
+                pause = max(1, len(_waits) / _POLLS_PER_S_MAX)
+
+            async with aclosing(self.events()) as events:
+                async for event in events:
+                    yield event
+        finally:
+            _waits.remove(turn)
+            if not turn.cancel():
+                streams.release()
 
     async def events(self) -> RawEvents:
         while True:

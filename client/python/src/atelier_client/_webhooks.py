@@ -31,7 +31,7 @@ class WebhookEvent:
     """A verified delivery."""
 
     id: str
-    """Detects duplicates together with `timestamp`, since a later job may reuse the id."""
+    """Detects duplicates. With nodes of 0.3.0, compare `timestamp` too."""
     type: str
     """`job.succeeded`, `job.failed` or `job.cancelled`."""
     timestamp: datetime
