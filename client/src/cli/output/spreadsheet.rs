@@ -107,8 +107,8 @@ mod tests {
     /// The web UI's test reads the same examples.
     fn examples(kind: &str) -> Vec<String> {
         let all = include_str!("../../../tests/golden/spreadsheet-cells.json");
-        let mut all: serde_json::Value = serde_json::from_str(all).unwrap();
-        serde_json::from_value(all[kind].take()).unwrap()
+        let mut all: serde_json::Value = serde_json::from_str(all).expect("valid JSON");
+        serde_json::from_value(all[kind].take()).expect("a list of texts")
     }
 
     #[test]
