@@ -1,6 +1,5 @@
 """Many calls at once, in tasks, threads and gevent's greenlets."""
 
-import os
 import signal
 import subprocess
 import sys
@@ -52,7 +51,6 @@ def start(cluster: Cluster, tag: str) -> Iterator[Start]:
         process.kill()
 
 
-@pytest.mark.timeout(1200)
 @pytest.mark.parametrize(
     "wait_for_all",
     [
@@ -65,16 +63,14 @@ def start(cluster: Cluster, tag: str) -> Iterator[Start]:
 def test_a_thousand_waits_finish(
     cluster: Cluster, client: atelier.Client, start: Start, tag: str, wait_for_all: str
 ) -> None:
-    # Generating and downloading take most of the time, so `make test` does little of them.
-    is_full = bool(os.environ.get("TEST_FULL"))
-    count = 1000 if is_full else 4
+    # The waits share ten jobs and download nothing, which would take most of the time.
     code = f"""
 async def in_tasks():
     async with AsyncClient() as client:
-        return await asyncio.gather(*(client.wait(it, download={is_full}) for it in ids))
+        return await asyncio.gather(*(client.wait(it, download=False) for it in ids))
 
 def wait(job_id):
-    return client.wait(job_id, download={is_full})
+    return client.wait(job_id, download=False)
 
 # The application's own files leave no descriptor for each wait.
 files = [open(os.devnull) for _ in range(500)]
@@ -82,7 +78,7 @@ ids = input().split()
 print(*(job.id for job in {wait_for_all} if job.images))
 """
     with cluster.paused():
-        ids = [client.submit(tag, **SMALL).id for _ in range(count)] * (1000 // count)
+        ids = [client.submit(tag, **SMALL).id for _ in range(10)] * 100
         process = start(code)
         print(*ids, file=process.stdin, flush=True)
         eventually(lambda: len(list(Path(f"/proc/{process.pid}/fd").iterdir())) > 564)

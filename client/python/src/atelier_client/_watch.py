@@ -22,7 +22,7 @@ _STAGES = {"encode": 0, "denoise": 1, "decode": 2}
 _FINAL = {"succeeded": "completed", "failed": "failed", "cancelled": "cancelled"}
 # A process commonly has 1,024 file descriptors, and a node serves 1,024 requests of one client.
 _WAIT_STREAMS_MAX = 64
-_POLLS_PER_S_MAX = 100
+_POLLS_PER_S_MAX = 50
 
 RawEvents = AsyncGenerator[tuple[str, Any], None]
 
@@ -58,7 +58,7 @@ class Watch:
                 yield _FINAL.get(job["phase"], "queued"), {"job": job}
                 if job["phase"] in _FINAL:
                     return
-                pause = max(1, len(_waits) / _POLLS_PER_S_MAX)
+                pause = len(_waits) / _POLLS_PER_S_MAX
 
             async with aclosing(self.events()) as events:
                 async for event in events:
