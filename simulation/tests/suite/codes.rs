@@ -54,7 +54,7 @@ deadline_missed | 504 | The job that the request waited for missed its [deadline
 ";
 
 /// The warnings of the engine and the state machine, which have no catalog.
-const OTHER_WARNINGS: [(&str, &str); 8] = [
+const OTHER_WARNINGS: [(&str, &str); 9] = [
     ("prompt_truncated", "the model reads only the start of the prompt; put what matters first"),
     ("vae_tiled", "the worker lacked memory, so the VAE ran in tiles; colours may be uneven"),
     ("cpu_fallback", "the worker computed on the CPU because its GPU is unusable"),

@@ -128,7 +128,7 @@ fn one_tenants_secret_is_rotated_and_a_reused_job_id_is_another_event() {
     let (id, mut request) = ("01JGZ0000000000000000000AB", receiver.request("204"));
     request["id"] = json!(id);
     let deliver = || {
-        cluster.submit(PRIMARY, &request);
+        assert_eq!(cluster.submit(PRIMARY, &request), id);
         cluster.until_job(PRIMARY, id, |job| job["webhook_state"] == "delivered");
         cluster.cli(&["job", "purge", id, "--yes"]).ok();
         lines(&cluster).pop().unwrap()
