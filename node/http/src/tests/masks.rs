@@ -154,7 +154,7 @@ async fn dropped_transparency_and_doubtful_masks_are_reported() {
     assert_eq!(door.warnings_for(&cut_out, mask(BLACK, WHITE)).await, ["transparency_dropped"]);
     assert_eq!(
         door.warnings_for(&opaque, mask([255, 0, 0, 255], WHITE)).await,
-        ["mask_has_colors"]
+        ["mask_has_colors", "mask_rounded"]
     );
 
     let mut body = mask(WHITE, BLACK);
