@@ -199,8 +199,11 @@ pub fn user_comment(file: &[u8]) -> Result<Option<String>, TextTooLong> {
 /// Reads two directories and no others: they may overlap, so listing all entries is quadratic.
 fn comment_of(exif: &[u8]) -> Option<(&[u8], bool)> {
     let tiff = Tiff::of(exif)?;
-    let (_, directory) = tiff.entry(tiff.number(4, 4)?, EXIF_DIRECTORY)?;
-    let (length, start) = tiff.entry(directory, USER_COMMENT)?;
+    let first = tiff.number(4, 4)?;
+    let standard =
+        tiff.entry(first, EXIF_DIRECTORY).and_then(|(_, at)| tiff.entry(at, USER_COMMENT));
+    // SaveImagePlus writes it into the first directory.
+    let (length, start) = standard.or_else(|| tiff.entry(first, USER_COMMENT))?;
     Some((exif.get(start as usize..)?.get(..length as usize)?, tiff.is_little_endian))
 }
 

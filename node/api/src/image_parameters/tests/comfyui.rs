@@ -1,6 +1,6 @@
 //! ComfyUI's graphs, as changes to its template for Turbo.
 
-use super::{GRAPH, Imported, embed, imported, jpeg_with, messages, png_with, refusal, reply};
+use super::{GRAPH, Imported, embed, imported, messages, png_with, refusal, reply};
 use serde_json::{Value, json};
 
 const SQUARE: (u32, u32) = (128, 128);
@@ -336,9 +336,13 @@ fn a_prompt_is_given_as_it_was_typed() {
 }
 
 #[test]
-fn a_graph_is_read_from_a_comment_without_an_encoding() {
+fn a_graph_is_read_from_a_comment_in_the_first_directory_without_an_encoding() {
     let comment = format!("{{\"prompt\": {}, \"workflow\": {{}}}}", graph(&json!({})));
-    let found = imported(&jpeg_with(comment.as_bytes()));
+    let length = (comment.len() as u32).to_be_bytes();
+    let entry = [&b"\0\x01\x92\x86\0\x02"[..], &length, &[0, 0, 0, 26]].concat();
+    let exif = [&b"MM\0\x2a\0\0\0\x08"[..], &entry, &[0; 4], comment.as_bytes()].concat();
+    let found =
+        imported(&atelier_imaging::to_jpeg(&image::RgbImage::new(128, 128), 90, Some(exif)));
     assert_eq!((found.image.prompt.as_str(), found.codes()), ("a cat", Vec::new()));
 }
 
