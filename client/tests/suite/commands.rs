@@ -234,7 +234,7 @@ fn what_is_out_of_range_is_told_with_the_range() {
     for (args, says) in [
         (["generate", "a cat", "--images", "0"], "from 1 to 16".to_owned()),
         (["generate", "a cat", "--images", "17"], "from 1 to 16".to_owned()),
-        (["generate", "a cat", "--seed", "-1"], format!("from 0 to {most}")),
+        (["generate", "a cat", "--seed", "-2"], format!("from 0 to {most}, or -1")),
         (["generate", "a cat", "--width", "-16"], "from 0 to ".to_owned()),
         (["queue", "limits", "--jobs-max", "-1"], format!("from 0 to {most}")),
         (["generate", "a cat", "--deadline", "1000d"], "at most a year".to_owned()),

@@ -256,7 +256,7 @@ fn a_line_may_begin_from_a_picture_of_its_own() {
 
     for (line, says) in [
         (r#"{"prompt": "a", "image": "/absent.png"}"#, "line 1: cannot read /absent.png"),
-        (r#"{"prompt": "a", "strength": 0.5}"#, "line 1: mask and strength: expected an image"),
+        (r#"{"prompt": "a", "strength": 0.5}"#, "line 1: mask and strength: need an input image"),
         (
             r#"{"prompt": "a", "negative_prompt": "b", "guidance": 0}"#,
             "line 1: negative_prompt: expected guidance",
