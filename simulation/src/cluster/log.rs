@@ -79,6 +79,7 @@ struct Replay {
     served: Served,
     results: Results,
     workers: Workers,
+    // An engine sees only parameters, so the first job with them stands for all.
     jobs: BTreeMap<Bytes, JobId>,
     // How many were granted and not begun, by job and node.
     leases: BTreeMap<(JobId, u64), u64>,
@@ -114,10 +115,12 @@ impl Replay {
             let reply = self.state.apply(index, command);
             match (command.action(), &reply) {
                 (Command::Submit(submit), Reply::Submitted { duplicate: false, .. }) => {
-                    self.jobs.insert(submit.parameters.clone(), submit.job);
+                    self.jobs.entry(submit.parameters.clone()).or_insert(submit.job);
                 }
                 (Command::Assign(assign), Reply::Assigned { .. }) => {
-                    *self.leases.entry((assign.job, assign.node.0)).or_default() += 1;
+                    let job = self.state.job(assign.job).expect("it is leased");
+                    let first = self.jobs[&job.submit.parameters];
+                    *self.leases.entry((first, assign.node.0)).or_default() += 1;
                     given.push(assign.job);
                     self.offering.remove(&assign.node);
                 }

@@ -57,7 +57,7 @@ fn only_a_covered_job_is_deleted_although_it_is_kept() {
     assert!(!is_deleted(&mut state, 2), "another tenant's job");
     assert!(!is_deleted(&mut state, 3), "an unfinished job");
     assert!(is_deleted(&mut state, 1));
-    assert_eq!(Vec::from_iter(state.archive_backlog().map(|job| job.id())), [JobId(2)]);
+    assert_eq!(state.star_usage(None).jobs, 1);
     assert_eq!(state.trail().next_back().expect("it is audited").act, "erase tenant \"shop\"");
     assert_eq!(State::from_snapshot(state.to_snapshot()).as_ref(), Ok(&state));
 }

@@ -2,12 +2,16 @@
 
 use super::*;
 use atelier_state::Author;
+use atelier_state::cluster::{ClusterChange, StorageReport};
 use atelier_state::erasure::{ErasureStep, Scope};
 
 impl World {
     fn begin_erasure(&self, tenant: &str, job: Option<u128>, generation: u64) -> Scope {
         let (scope, level) = (Scope::new(tenant, job.map(JobId)), atelier_state::features::LATEST);
         self.log.apply(&[Command::RaiseFeatures(atelier_state::RaiseFeatures { level })]);
+        let storage = StorageReport::new(self.bucket.location().to_owned(), None);
+        let report = ClusterChange::ReportStorage(NodeId(1), Some(storage));
+        self.log.apply(&[Command::ChangeCluster(report)]);
         self.log
             .apply(&[Command::erase(&scope, ErasureStep::Begin(generation, Author::default()))]);
         scope
