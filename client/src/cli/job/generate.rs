@@ -187,13 +187,21 @@ pub(crate) async fn submit(
     report_accepted(context, client, accepted, Some(request.get_seed())).await
 }
 
-/// What a submission does not find is its model, never a job.
+/// What a submission does not find is its model, or the job that it repeats.
 fn refused(error: Error) -> Failure {
     let hint = "`atelier model list` lists the models, and `atelier pool list` the pools";
     match error {
-        Error::NotFound { .. } => Failure::from(error).hinted([hint.to_owned()]),
+        Error::NotFound { .. } => {
+            let hint = (!repeats_deleted_job(&error.to_string())).then(|| hint.to_owned());
+            Failure::from(error).hinted(hint)
+        }
         _ => error.into(),
     }
+}
+
+/// Recognises the refusal `key_job_deleted` by its text, since gRPC carries no detail codes.
+pub(crate) fn repeats_deleted_job(message: &str) -> bool {
+    message.contains("has ended and was deleted")
 }
 
 /// Prints the id and the warnings of a job that is not waited for. A workflow has no `seed`.

@@ -145,8 +145,8 @@ async fn a_retry_gets_its_job_whatever_has_changed_and_writes_nothing() {
     let cause = atelier_state::CancelCause::Requested;
     world.gateway.jobs.cancel(&ada, &by_key.job_id, cause).await.expect("cancelled");
     purge(&world, [id(&by_key).0]);
-    let again = submit(&world, &ada, keyed(), "a dog").await.expect("its key is remembered");
-    assert_eq!((again.job_id, again.duplicate), (by_key.job_id, true));
+    let again = refusal(submit(&world, &ada, keyed(), "a dog").await);
+    assert_eq!(again, coded(Code::NotFound, "key_job_deleted"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -152,7 +152,8 @@ async fn the_resend_of_a_released_proxy_file_is_the_same_job() {
 
 #[tokio::test(start_paused = true)]
 async fn a_response_that_a_dying_node_did_not_send_is_resent_from_the_same_job() {
-    for call in all_calls() {
+    // The other APIs return the image itself, which here only the dead node has.
+    for call in all_calls().filter(|(path, _)| *path == JOBS) {
         let (first, second) = nodes(First::Dead);
         let (lost, resent) =
             (first.drawn(proxied(&call)).await, second.drawn(proxied(&call)).await);

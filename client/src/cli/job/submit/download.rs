@@ -14,6 +14,7 @@ use super::names::check_place;
 use super::tally::Answered;
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
+use crate::cli::job::generate::repeats_deleted_job;
 use crate::cli::job::pause_notice::{Waiting, told_while};
 use crate::cli::output::files;
 use crate::cli::output::metadata::Metadata;
@@ -115,6 +116,7 @@ impl Downloads {
             BatchOutcome::Refused(refusal) => {
                 (entry.status, entry.job) = match refusal.kind {
                     RefusalKind::Unknown => ("unknown", refusal.job.to_string()),
+                    _ if repeats_deleted_job(&refusal.message) => ("deleted", String::new()),
                     _ => ("rejected", String::new()),
                 };
                 return (Entry { error: refusal.message, ..entry }, false);
