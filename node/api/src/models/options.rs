@@ -26,15 +26,15 @@ impl Models {
             && first.is_none_or(|job| &*job.submit.kind == editing::KIND)
     }
 
-    /// Whether a webui request with this idempotency key may blend by its mask's grey levels. A
-    /// retry follows its job.
-    pub fn takes_soft_mask(&self, tenant: &str, key: &str) -> bool {
+    /// Whether a webui request with this idempotency key reads its mask as feature level 26 does.
+    /// A retry does so if its job has a `mask_mode`.
+    pub fn takes_mask_mode(&self, tenant: &str, key: &str) -> bool {
         let state = self.replica.state();
         let Some(first) = state.key_owner(tenant, key).and_then(|id| state.job(id)) else {
             return state.features() >= features::RESILIENCE;
         };
         let spec = JobSpec::decode(&first.submit.kind, &first.submit.parameters);
-        spec.is_ok_and(|spec| editing::blends(&spec))
+        spec.is_ok_and(|spec| spec.editing.as_ref().is_some_and(|it| !it.mask_mode.is_empty()))
     }
 
     /// Returns the noise of a request that names none.

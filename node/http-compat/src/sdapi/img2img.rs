@@ -35,8 +35,8 @@ struct Options {
     strength: f64,
     resize: Resize,
     inpainting: Inpainting,
-    /// Whether a feather or a gradient in the mask blends.
-    may_soften: bool,
+    /// Whether a feather blends, and a large image is read whole. 0.3.0 did neither.
+    is_upgraded: bool,
 }
 
 /// What the input image has become.
@@ -44,7 +44,7 @@ enum Plan {
     /// Nothing is to be generated; this PNG is the result.
     Unchanged(Bytes),
     /// The PNGs of a job.
-    Generate { image: Bytes, mask: Option<Bytes>, is_soft: bool, finish: Finish },
+    Generate { image: Bytes, mask: Option<Bytes>, mask_mode: &'static str, finish: Finish },
 }
 
 pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Response, Problem> {
@@ -70,7 +70,7 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     warnings.extend(reused.parameters.compare_unit(unit.as_ref().map(|it| &it.control)));
     let side_multiple = name.side_multiple(http, &call).await?;
     let key = name.clone().key(http, &call).await?;
-    options.may_soften = http.gateway.models.takes_soft_mask(call.tenant(), &key);
+    options.is_upgraded = http.gateway.models.takes_mask_mode(call.tenant(), &key);
     let mut params = Params::read(http, &reused, &mut fields, side_multiple);
     params.end(fields)?;
     let image = bytes_of(http, &call, image).await?.unwrap_or_default();
@@ -82,10 +82,10 @@ pub(super) async fn handle(http: &HttpState, request: Request) -> Result<Respons
     params.set_size(frame);
     params.order.job.warnings.extend(warnings);
     let (image, mask, finish) = match plan {
-        Plan::Generate { image, mask, is_soft, finish } => {
-            // The job's own mask has no grey. This records the blend for its retries.
-            if is_soft {
-                SOFT.clone_into(&mut params.order.image.editing.get_or_insert_default().mask_mode);
+        Plan::Generate { image, mask, mask_mode, finish } => {
+            // The job's own mask has no grey. The mode tells its retries how the mask was read.
+            if !mask_mode.is_empty() {
+                params.order.image.editing.get_or_insert_default().mask_mode = mask_mode.to_owned();
             }
             (image, mask, finish)
         }
@@ -196,7 +196,7 @@ impl Options {
                 strength,
                 resize,
                 inpainting: Inpainting::default(),
-                may_soften: false,
+                is_upgraded: false,
             };
         }
         let fill = up_to(fields, "inpainting_fill", 3).unwrap_or(0);
@@ -214,7 +214,7 @@ impl Options {
             fill: fill != 1,
             only_masked: flag(fields, "inpaint_full_res", true).then_some(padding),
         };
-        Options { strength, resize, inpainting, may_soften: false }
+        Options { strength, resize, inpainting, is_upgraded: false }
     }
 
     /// Lists what is done to the mask and its area outside the job; empty if nothing is.
@@ -238,12 +238,12 @@ impl Options {
         side_multiple: u32,
         warnings: &mut Vec<wire::Warning>,
     ) -> Result<(Frame, Plan), Problem> {
-        let is_whole = mask.is_some() && size == (0, 0);
+        let is_whole = mask.is_some() && size == (0, 0) && self.is_upgraded;
         let decode = if is_whole { imaging::decode_whole } else { imaging::decode };
         let mask = mask.map(|file| decode(&file).map(|mask| Mask::read(&mask, "")));
         let mask = mask.transpose().map_err(|error| unreadable("mask", error))?;
         warnings.extend(mask.as_ref().and_then(mask_warning));
-        let is_soft = self.may_soften && mask.as_ref().is_some_and(Mask::blends);
+        let is_soft = self.is_upgraded && mask.as_ref().is_some_and(Mask::blends);
         let mask = mask.map(|mask| mask.into_levels(is_soft));
 
         let replaced = mask.as_ref().filter(|_| !self.inpainting.invert);
@@ -287,8 +287,12 @@ impl Options {
             return Ok((frame, unchanged()));
         };
         let (image, mask) = (to_png(&prepared.image), prepared.mask.as_ref().map(to_png));
-        let is_soft = is_soft && mask.is_some();
-        Ok((frame, Plan::Generate { image, mask, is_soft, finish: prepared.finish }))
+        let mask_mode = match (&mask, is_soft, is_whole) {
+            (Some(_), true, _) => SOFT,
+            (Some(_), _, true) => "hard",
+            _ => "",
+        };
+        Ok((frame, Plan::Generate { image, mask, mask_mode, finish: prepared.finish }))
     }
 }
 

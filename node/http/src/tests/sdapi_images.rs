@@ -281,3 +281,23 @@ async fn a_feather_blends_except_in_the_retry_of_an_older_job() {
     }
     assert_eq!(door.jobs(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_large_image_keeps_its_size_except_in_the_retry_of_an_older_job() {
+    let door = door();
+    let level = atelier_state::features::WEBHOOKS;
+    door.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level })]);
+    let file = STANDARD.encode(png((4_200, 32), 50, [255; 3], [0; 3]));
+    let body = json!({ "prompt": "a fox", "init_images": [file], "mask": file });
+    let width = async |door: &Door, key| {
+        let response = door.generated(with(post(IMG2IMG, &body), "idempotency-key", key)).await;
+        images(&response)[0].width()
+    };
+    assert_eq!(width(&door, "old").await, 2_100);
+
+    let door = door.risen();
+    for (key, expected) in [("old", 2_100), ("new", 4_200), ("new", 4_200)] {
+        assert_eq!(width(&door, key).await, expected, "{key}");
+    }
+    assert_eq!(door.jobs(), 2);
+}
