@@ -474,6 +474,8 @@ async fn an_ephemeral_configuration_runs_jobs_as_a_learner_that_leaves_when_it_s
 
     let mut worker = config(0, data.path(), Vec::new());
     (worker.ephemeral, worker.join_through) = (true, voter_url);
+    // A node joins only if its model's path exists.
+    worker.engine.model = data.path().into();
     (worker.cluster_token, worker.listen.advertise) = (access::TOKEN.to_owned(), worker_url);
     let worker = start(worker, worker_sockets).await;
     ready(&worker).await;
