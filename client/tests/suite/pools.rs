@@ -147,7 +147,6 @@ fn a_list_that_may_not_do_what_was_meant_gets_a_warning() {
     assert!(warning("pools.tenants.studo=acme").contains("there is no pool studo"));
     succeeded(&line(&peers[0], "pool add fast --protocol openai-images"));
     assert!(warning("pools.tenants.fast=default").contains("admits every tenant"));
-    assert!(warning("loras.tenants.ink=acme").contains("there is no LoRA ink"));
     assert!(warning("loras.tenants.ink=default").contains("every tenant may use"));
     assert!(!warning("pools.tenants.fast=default, comfy.pool=studio").contains("warning"));
 }

@@ -12,37 +12,40 @@ use bytes::Bytes;
 
 /// Edits an output's metadata, or else adds a warning to it. JSON, such as a manifest, has none.
 pub(super) async fn apply(link: &dyn Link, output: &mut Output) {
-    let part = link.part(&[]);
-    if part.hides_prompts {
-        edit(output, label::strip, "output_not_stripped", "stripped of its prompt").await;
+    if output.media_type == "application/json" {
+        return;
     }
-    if part.labels_generated {
-        let add = move |data: &Bytes| label::add(data, part.labels_producer.as_deref());
-        edit(output, add, "output_not_labelled", "labelled as generated").await;
+    let part = link.part(&[]);
+    if part.hides_prompts
+        && let Err(message) = edit(output, "stripped of its prompt", label::strip).await
+    {
+        let field = String::new();
+        output.warnings.push(Warning { code: "output_not_stripped".to_owned(), field, message });
+    }
+
+    let producer = part.labels_producer.clone();
+    let add = move |data: &Bytes| label::add(data, producer.as_deref());
+    if part.labels_generated
+        && let Err(message) = edit(output, "labelled as generated", add).await
+    {
+        let field = String::new();
+        output.warnings.push(Warning { code: "output_not_labelled".to_owned(), field, message });
     }
 }
 
 async fn edit(
     output: &mut Output,
-    change: impl FnOnce(&Bytes) -> Option<Bytes> + Send + 'static,
-    code: &str,
     aim: &str,
-) {
-    if output.media_type == "application/json" {
-        return;
-    }
+    change: impl FnOnce(&Bytes) -> Option<Bytes> + Send + 'static,
+) -> Result<(), String> {
     let data = output.data.clone();
-    match tasks::blocking(move || change(&data)).await {
-        Ok(Some(data)) if data.len() <= ARTIFACT_BYTES_MAX => output.data = data,
-        _ => output.warnings.push(Warning {
-            code: code.to_owned(),
-            field: String::new(),
-            message: format!(
-                "an output of type {} is not {aim}; only a valid PNG, JPEG or WebP below {} MiB \
-                 can be",
-                output.media_type,
-                ARTIFACT_BYTES_MAX >> 20
-            ),
-        }),
-    }
+    let changed = tasks::blocking(move || change(&data)).await.ok().flatten();
+    output.data = changed.filter(|data| data.len() <= ARTIFACT_BYTES_MAX).ok_or_else(|| {
+        format!(
+            "an output of type {} is not {aim}; only a valid PNG, JPEG or WebP below {} MiB can be",
+            output.media_type,
+            ARTIFACT_BYTES_MAX >> 20
+        )
+    })?;
+    Ok(())
 }

@@ -53,7 +53,8 @@ fn refusals_reach_other_nodes() {
 #[test]
 fn a_snapshot_keeps_the_reuse_of_a_job_id() {
     let mut commands = commands()[..4].to_vec();
-    let again = commands[2].clone();
+    let again = Command::Submit(Submit { idempotency_key: None, ..submit(JOB.0) });
+    let again = ("submit", Command::WithWebhook(Target::new("https://app/", None), again.into()));
     commands.push(("raise", Command::RaiseFeatures(RaiseFeatures { level: 26 })));
     commands.extend([("delete", Command::Delete(vec![(JOB, LogIndex(3))])), again]);
     let state = state_after(&commands).1;
