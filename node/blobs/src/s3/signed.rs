@@ -167,14 +167,13 @@ impl Signed {
             return Ok((page, None));
         }
 
-        let more = match page.next_continuation_token.take().filter(|token| !token.is_empty()) {
-            Some(token) => format!("&continuation-token={}", encode(&token, "")),
-            None => {
-                let last = page.contents.last().map(|object| object.key.as_str());
-                let marker = page.next_marker.as_deref().max(last).unwrap_or_default();
-                format!("&marker={}", encode(marker.max(after), ""))
-            }
-        };
+        if let Some(token) = page.next_continuation_token.take().filter(|token| !token.is_empty()) {
+            return Ok((page, Some(format!("&continuation-token={}", encode(&token, "")))));
+        }
+
+        let last = page.contents.last().map(|object| object.key.as_str());
+        let marker = page.next_marker.as_deref().max(last).unwrap_or_default();
+        let more = format!("&marker={}", encode(marker.max(after), ""));
         if query.ends_with(&more) {
             return Err(invalid("the service repeats a page".to_owned()));
         }
