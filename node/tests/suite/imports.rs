@@ -141,8 +141,9 @@ async fn flags_override_an_import_and_what_it_lacks_is_said() {
     fs::write(&plain, foreign).unwrap();
     let (code, said) = from(text(&plain), &[]);
     assert!(code == Some(2) && said.contains("has an unknown format"), "{said}");
-    let (code, said) = from("template.png", &["--steps", "1"]);
-    assert!(code == Some(0) && !said.contains("requested"), "{said}");
+    let pasted = "a fox\nSteps: 2, Seed: 7, Model: z_image_turbo_bf16.safetensors";
+    let published = post(&cluster, "/api/v1/parameters", &json!({ "text": pasted })).await;
+    assert_eq!(published["warnings"], json!([]));
 
     let copied = "a fox\nSteps: 2, Sampler: Euler, Seed: 7";
     let (code, said) = generate(&cluster, &[copied, "--steps", "1"], &output);
