@@ -44,7 +44,7 @@ async fn a_kept_result_is_served_from_the_bucket_after_its_purge() {
     assert!(cluster.client().job_info(other.id()).await.is_err(), "it was not kept");
 
     let id = kept[0].0.id().to_string();
-    let object = cluster.cli(&["job", "show", &id])["objects"][0].clone();
+    let object = cluster.cli(&["job", "show", &id])["job"]["objects"][0].clone();
     let stored = bucket.get(object.as_str().expect("a name")).await.unwrap();
     assert_eq!(stored.unwrap(), kept[0].1[0].bytes);
     let shown = cluster.get(1, &format!("/api/v1/jobs/{id}")).await.1;
