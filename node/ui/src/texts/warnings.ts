@@ -15,6 +15,7 @@ const summaries = new Map(
     control_image_flat: "控制图对比度太低，起不到多少作用",
     input_image_unused: "所有步骤都从纯噪声开始，输入图片不起作用",
     input_image_reduced: "输入图片在上传时已被缩小",
+    input_image_resized: "输入图片已被缩放，蒙版以外的像素也因此改变",
     field_unknown: "已忽略未知字段",
     cfg_scale_ignored: "此模型不支持引导，未使用引导系数",
     prompt_tag_removed: "已从提示词中移除不支持的标签",
