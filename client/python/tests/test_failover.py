@@ -68,7 +68,7 @@ def test_every_call_survives_a_broken_response(cluster, relay, tag, fault):
     assert via("/images/0").wait(job).images[0].bytes == job.images[0].bytes
     upload = via("/artifacts").upload(job.images[0])
     with cluster.paused():
-        second = via("/jobs").submit(tag, image=upload, mask=job.images[0])
+        second = via("/jobs").submit(tag, image=upload, mask=Image.new("L", (64, 64), 255))
         assert via("/cancel").cancel(second).phase == "cancelled"
     assert [it.id for it in cluster.jobs(tag)] == [second.id, job.id]
     assert all(it.sent(it.on) for it in relays)

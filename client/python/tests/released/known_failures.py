@@ -15,7 +15,7 @@ PACKAGES = ("released", "current")
 
 @dataclass(frozen=True, kw_only=True)
 class KnownFailure:
-    release: str
+    releases: tuple[str, ...]
     packages: tuple[str, ...]
     tests: list[str]
     error: str
@@ -25,28 +25,39 @@ class KnownFailure:
 
 KNOWN_FAILURES = [
     KnownFailure(
-        release="0.2.0",
+        releases=("0.2.0", "0.3.0"),
+        packages=PACKAGES,
+        tests=[
+            "test_failover.py::test_every_call_survives_a_broken_response[lose_response]",
+            "test_failover.py::test_every_call_survives_a_broken_response[bad_gateway]",
+            "test_failover.py::test_every_call_survives_a_broken_response[truncate]",
+        ],
+        error="AtelierWarning: the mask has colours",
+        reason="corrected: a photo was silently read as a mask, and now warns",
+    ),
+    KnownFailure(
+        releases=("0.2.0",),
         packages=PACKAGES,
         tests=["test_fleet.py::test_a_daily_limit_fails_at_once"],
         error="InvalidRequestError: the job has 2 images|assert 400 == 429",
         reason="corrected: a job above the daily limit can never run, so it gets 400, not 429",
     ),
     KnownFailure(
-        release="0.2.0",
+        releases=("0.2.0",),
         packages=PACKAGES,
         tests=["test_images.py::test_every_kind_of_input_gives_the_same_image"],
         error="AtelierWarning: the input image has no effect",
         reason="corrected: an input image without effect was ignored silently, and now warns",
     ),
     KnownFailure(
-        release="0.2.0",
+        releases=("0.2.0",),
         packages=("current",),
         tests=["test_errors.py::test_an_invalid_option_is_explained[options5-ASCII]"],
         error="DID NOT RAISE",
         reason="lifted: an idempotency key need not be ASCII",
     ),
     KnownFailure(
-        release="0.2.0",
+        releases=("0.2.0",),
         packages=("current",),
         tests=[
             "test_jobs.py::test_list_pages_lazily_and_filters[sync]",
@@ -56,7 +67,7 @@ KNOWN_FAILURES = [
         reason="lifted: kept jobs can be searched",
     ),
     KnownFailure(
-        release="0.2.0",
+        releases=("0.2.0",),
         packages=("current",),
         tests=[
             "test_openapi.py::test_fields_and_types[Request-Order-unused0-added0]",
@@ -67,14 +78,14 @@ KNOWN_FAILURES = [
         reason="exact schema: the type has gained fields",
     ),
     KnownFailure(
-        release="0.2.0",
+        releases=("0.2.0",),
         packages=("current",),
         tests=["test_openapi.py::test_fields_and_types[Progress-Progress-unused3-added3]"],
         error="AssertionError: stage",
         reason="exact schema: a stage may also be a workflow's node",
     ),
     KnownFailure(
-        release="0.3.0",
+        releases=("0.3.0",),
         packages=("current",),
         tests=[
             "test_openapi.py::test_fields_and_types[Request-JobRequest-unused0-added0]",
@@ -93,7 +104,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def known_failures(config: pytest.Config) -> dict[str, KnownFailure]:
     release, package = config.getoption("release"), config.getoption("package")
-    entries = (it for it in KNOWN_FAILURES if it.release == release and package in it.packages)
+    entries = (it for it in KNOWN_FAILURES if release in it.releases and package in it.packages)
     return {f"tests/{test}": it for it in entries for test in it.tests}
 
 
