@@ -35,7 +35,7 @@ pub(crate) struct EraseArgs {
     #[arg(long, conflicts_with = "dry_run")]
     yes: bool,
     /// Reason to record in the audit log
-    #[arg(long, value_name = "WHY", default_value = "", hide_default_value = true)]
+    #[arg(long, alias = "why", value_name = "WHY", default_value = "", hide_default_value = true)]
     reason: String,
     #[command(flatten)]
     pub(crate) output: OutputArgs,

@@ -48,7 +48,6 @@ pub(super) struct Inner {
     pub(super) dial: Arc<dyn Dial>,
     pub(super) disk: OwnDisk,
     pub(super) disks: Disks,
-    pub(super) store: Arc<dyn Store>,
     pub(super) shelf: Shelf,
     pub(super) heard: Heard,
     pub(super) moves: Moves,
@@ -119,7 +118,7 @@ impl RaftNode {
         };
         let (network, asking) = (network(), network());
         let node = options.node.0;
-        let disk = OwnDisk::new(node, loaded.disk, store.clone());
+        let disk = OwnDisk::new(node, loaded.disk, store);
         let starting =
             home.spawn(async move { Raft::new(node, config, network, loaded.log, machine).await });
         let raft = starting.await.map_err(|error| raft_error(&error))?;
@@ -139,11 +138,11 @@ impl RaftNode {
         };
         home.spawn(succession.watch());
         home.spawn(super::heartbeats::send(raft.clone(), options.heartbeat_ms));
-        let read_index = ReadIndex::new(raft.clone(), asking);
         let trusted = watch::Sender::default();
         let at_once = AtOnce::new(view.clone().into(), trusted.subscribe());
         let inner = Inner {
             confluence: Confluence::start(&home, raft.clone(), at_once),
+            read_index: ReadIndex::new(raft.clone(), asking),
             moves: Moves::new(raft.clone(), options.clone(), dial.clone(), addresses),
             raft,
             options,
@@ -151,11 +150,9 @@ impl RaftNode {
             dial,
             disk,
             disks,
-            store,
             shelf,
             heard,
             doubts,
-            read_index,
             view,
             marks,
             trusted,

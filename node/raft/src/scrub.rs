@@ -37,7 +37,7 @@ impl RaftNode {
             self.inner.raft.trigger().purge_log(snapshot.0).await?;
             tokio::time::sleep(PURGE_POLL).await;
 
-            let store = self.inner.store.clone();
+            let store = self.inner.shelf.store.clone();
             let scrub_log = move || match has_entry_through(&*store, snapshot.0)? {
                 true => Ok(false),
                 false => store.scrub(Tree::Log).map(|()| true),
@@ -45,7 +45,7 @@ impl RaftNode {
             if blocking(move || scrub_log().map_err(io::Error::other)).await? {
                 self.inner.shelf.scrub().await?;
                 for tree in [Tree::Log, Tree::State] {
-                    self.inner.store.settled(tree).await?;
+                    self.inner.shelf.store.settled(tree).await?;
                 }
                 return Ok(());
             }

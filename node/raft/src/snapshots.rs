@@ -25,7 +25,7 @@ const PARTS_AHEAD_MAX: usize = 1;
 /// Where the current snapshot lies.
 #[derive(Clone)]
 pub(super) struct Shelf {
-    store: Arc<dyn Store>,
+    pub(super) store: Arc<dyn Store>,
     // Held while a snapshot is written or read, by a thread that may block.
     disk: Arc<Mutex<Snapshots>>,
     // Held for a moment.
