@@ -19,7 +19,7 @@ fn png((width, height): Size, columns: u32, left: [u8; 3], right: [u8; 3]) -> By
 }
 
 fn pixels(png: &[u8]) -> RgbImage {
-    atelier_imaging::decode(png).expect("an image").into_rgb8()
+    atelier_imaging::decode_whole(png).expect("an image").into_rgb8()
 }
 
 fn images(response: &Value) -> Vec<RgbImage> {
