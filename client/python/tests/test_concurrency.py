@@ -6,7 +6,9 @@ import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from time import monotonic
 
+import httpx
 import pytest
 
 import atelier_client as atelier
@@ -84,7 +86,8 @@ print(*(job.id for job in {wait_for_all} if job.images))
         eventually(lambda: len(list(Path(f"/proc/{process.pid}/fd").iterdir())) > 564)
 
     out, errors = process.communicate()
-    assert (errors, out.split()) == ("", ids)
+    assert not errors, errors
+    assert out.split() == ids
 
 
 def test_a_wait_without_a_stream_sees_its_job_end(
@@ -107,6 +110,28 @@ def test_a_wait_without_a_stream_sees_its_job_end(
         with pytest.raises(atelier.JobCancelledError):
             client.wait(last)
         assert proxy.sent(f"{last.id}/events"), "the streams are free again"
+
+
+def test_polling_uses_none_of_a_streams_retry_timeout(
+    cluster: Cluster, relay: Callable[..., Relay], monkeypatch: pytest.MonkeyPatch, tag: str
+) -> None:
+    faults = [httpx.Response(502)]
+    proxy = relay()
+    flaky = relay("/events", lambda forward: faults.pop() if faults else forward())
+    client, other = cluster.client(proxy.url), cluster.client(flaky.url)
+    with ThreadPoolExecutor(65) as pool, client, other:
+        with cluster.paused():
+            first, last = client.submit(tag, **SMALL), client.submit(tag, **SMALL)
+            for _ in range(64):
+                pool.submit(client.wait, first)
+            eventually(lambda: len(proxy.sent("/events")) >= 64)
+            polling = pool.submit(other.wait, last)
+            eventually(lambda: flaky.sent(last.id))
+
+            monkeypatch.setattr("atelier_client._retry.monotonic", lambda: monotonic() + 3600)
+            client.cancel(first)
+            eventually(lambda: not faults)
+        assert polling.result().phase == "succeeded"
 
 
 def test_greenlets_run_while_others_wait_and_see_no_event_loop(

@@ -60,6 +60,8 @@ class Watch:
                     return
                 pause = len(_waits) / _POLLS_PER_S_MAX
 
+            # The retry timeout starts now, at the node that the client prefers by now.
+            self._attempts = Attempts(self._transport.nodes)
             async with aclosing(self.events()) as events:
                 async for event in events:
                     yield event
