@@ -52,6 +52,9 @@ pub(crate) struct RemainingBackup {
 pub(crate) async fn run(context: &Context, args: EraseArgs) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
     let scope = client.plan_erasure(args.tenant.as_deref(), args.job).await?;
+    if (scope.jobs, scope.kept_jobs, scope.named_files) == (0, Some(0), 0) {
+        note("warning: no such job was found; check the spelling, unless it was deleted earlier");
+    }
     if args.dry_run {
         note("dry run: nothing was changed");
         return report(context, &scope, "would erase", Outcome::Planned).await;

@@ -100,7 +100,16 @@ impl Erasures {
 
         let job = Some(convert::job_id(job_id)?);
         if !tenant.is_empty() {
-            return Ok(Scope::new(tenant.as_str(), job));
+            let scope = Scope::new(tenant.as_str(), job);
+            return match self.archive.job(context, job_id).await {
+                Ok(found)
+                    if found.tenant != *tenant && self.count_kept(&scope).await == Some(0) =>
+                {
+                    let refusal = errors::erase_other_tenant(job_id, found.tenant);
+                    Err(refusal.status(Code::FailedPrecondition))
+                }
+                _ => Ok(scope),
+            };
         }
         match self.archive.job(context, job_id).await {
             Ok(found) => Ok(Scope::new(found.tenant, job)),

@@ -100,7 +100,10 @@ impl Artifacts {
         Ok(deleted)
     }
 
-    async fn old_images(&self, age_min: Duration) -> Result<BTreeSet<Digest>, ShelfError> {
+    pub(crate) async fn old_images(
+        &self,
+        age_min: Duration,
+    ) -> Result<BTreeSet<Digest>, ShelfError> {
         let stored = self.parts.shelf.list().await?.into_iter();
         Ok(stored.filter(|(_, age)| *age >= age_min).map(|it| it.0).collect())
     }

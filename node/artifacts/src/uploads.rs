@@ -160,6 +160,19 @@ impl Artifacts {
         self.upload_space(tenant).await.tenant_bytes_max() / 2
     }
 
+    /// Lists the uploads on this node that count against a tenant, and have at least this age.
+    ///
+    /// # Errors
+    /// When the local store fails.
+    pub async fn uploads_of(
+        &self,
+        tenant: &str,
+        age_min: Duration,
+    ) -> Result<BTreeSet<Digest>, ShelfError> {
+        let counted = self.uploads.ledger.lock().digests_of(tenant);
+        Ok(&counted & &self.old_images(age_min).await?)
+    }
+
     /// Returns the figures of this node's uploads without reading the disk.
     pub fn upload_usage(&self) -> UploadUsage {
         let refused = self.uploads.refused.load(Ordering::Relaxed);

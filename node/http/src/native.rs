@@ -18,7 +18,7 @@ use super::schema::{Schema, array, boolean, parameter, string};
 use super::source::{Given, Picture};
 use super::sse::{self, JOBS_MAX};
 use super::{HttpState, ok, reply};
-use atelier_api::{GenerateRequest, Interface};
+use atelier_api::{Claim, GenerateRequest, Interface};
 use atelier_http_core::body::Body;
 use atelier_http_core::job_fields::JobFields;
 use atelier_http_core::request_bodies;
@@ -145,7 +145,7 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     let mut claim = http.gateway.jobs.claim(key, call.key_origin(), waits);
     let accepted =
         http.gateway.submissions.submit_claimed(&call.context(), order, &mut claim).await?;
-    respond_to_submission(&http, &call, &accepted, waits).await.inspect(|_| claim.answered())
+    respond_to_submission(&http, &call, &accepted, waits, claim).await
 }
 
 /// Returns an accepted job at once, or when it has succeeded if the client `waits`.
@@ -154,21 +154,20 @@ async fn respond_to_submission(
     call: &HttpRequest,
     accepted: &wire::SubmitReply,
     waits: bool,
+    claim: Claim,
 ) -> Answer {
     http.gateway.jobs.asked_alone(accepted);
     let id = accepted.job_id.clone();
     let (status, told) = if waits {
         // Whoever submits a job by its own name asked for the job, and waiting is a convenience.
-        (
-            StatusCode::OK,
-            succeeded(
-                http,
-                http.end_of(call, accepted, http.gateway.jobs.waiter(&id, false)).await?,
-            )?,
-        )
+        let ended = http.end_of(call, accepted, http.gateway.jobs.waiter(&id, false)).await?;
+        // A failure is an answer too.
+        claim.answered();
+        (StatusCode::OK, succeeded(http, ended)?)
     } else {
         http.gateway.replica.catch_up(atelier_state::LogIndex(accepted.log_index)).await;
         let job = http.gateway.jobs.read_job_locally(&call.context(), &id).await;
+        claim.answered();
         // The job is accepted, whether or not this peer knows it by now.
         let unseen = || wire::Job {
             job_id: id.clone(),

@@ -28,17 +28,17 @@ impl RaftNode {
         if FeatureBug::ErasureKeepsLog.is_on() {
             return Ok(());
         }
-        let (snapshot, _) = self.take_snapshot().await?;
-        if snapshot < through {
+        let is_current = self.inner.shelf.last_log_id().is_some_and(|id| id.index() >= through.0);
+        if !is_current && self.take_snapshot().await?.0 < through {
             return Err("an earlier snapshot was being taken".into());
         }
 
         for _ in 0..PURGE_POLLS_MAX {
-            self.inner.raft.trigger().purge_log(snapshot.0).await?;
+            self.inner.raft.trigger().purge_log(through.0).await?;
             tokio::time::sleep(PURGE_POLL).await;
 
             let store = self.inner.shelf.store.clone();
-            let scrub_log = move || match has_entry_through(&*store, snapshot.0)? {
+            let scrub_log = move || match has_entry_through(&*store, through.0)? {
                 true => Ok(false),
                 false => store.scrub(Tree::Log).map(|()| true),
             };

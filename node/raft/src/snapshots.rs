@@ -196,7 +196,7 @@ impl Shelf {
         Ok(bytes.freeze())
     }
 
-    fn last_log_id(&self) -> Option<LogId> {
+    pub(super) fn last_log_id(&self) -> Option<LogId> {
         lock(&self.current).taken.as_ref().and_then(|(meta, _)| meta.last_log_id)
     }
 }

@@ -563,6 +563,8 @@ crate::message_catalog! {
         "keeping results needs feature level {needed}, but the cluster is at level {level}";
     pub(crate) erase_needs_level(needed, level) =
         "erasing needs feature level {needed}, but the cluster is at level {level}; upgrade every node";
+    pub(crate) erase_other_tenant(job, tenant) =
+        "job {job} belongs to the tenant {tenant}; name that one, or none";
     pub(crate) erase_needs_tenant(job) =
         "job {job} is unknown, or its record is damaged; to erase what is left of it, name its tenant too";
     pub(crate) keep_needs_storage() =

@@ -27,6 +27,21 @@ impl Results {
         Ok(fetched)
     }
 
+    /// Whether an erasure is about to delete a file, which no other job of the caller needs.
+    pub(super) async fn is_being_erased(
+        &self,
+        context: &RequestContext,
+        digest: Digest,
+    ) -> Result<bool, Status> {
+        let (state, identity) = (self.replica.state(), &context.principal.identity);
+        let mut erasures = state.cluster().erasures.iter();
+        let is_listed =
+            erasures.any(|(scope, it)| identity.sees(&scope.tenant) && it.files.contains(&digest));
+        Ok(is_listed
+            && !is_visible_result(&state, identity, digest)
+            && !self.is_named_by_visible_job(context, digest).await?)
+    }
+
     /// Fetches an artifact that the caller's tenant has uploaded or that one of its jobs names.
     /// Any other is [`FetchError::NotFound`].
     ///

@@ -7,7 +7,7 @@
 use super::UploadError;
 use atelier_state::job::Digest;
 use atelier_state::limits::TENANTS_MAX;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A smaller file still takes a block of the disk.
@@ -62,6 +62,11 @@ impl Ledger {
 
     pub(super) fn has(&self, digest: Digest) -> bool {
         self.entries.contains_key(&digest)
+    }
+
+    pub(super) fn digests_of(&self, tenant: &str) -> BTreeSet<Digest> {
+        let own = self.entries.iter().filter(|(_, entry)| *entry.account == *tenant);
+        own.map(|(digest, _)| *digest).collect()
     }
 
     pub(super) fn arriving_for(&self, digest: Digest) -> Option<Arc<str>> {

@@ -107,7 +107,7 @@ async fn bytes(
     if query.get("as").is_none() {
         return serve_file(&http, &call, &query, &digest).await;
     }
-    if ["format", "quality", "thumbnail"].into_iter().any(|name| query.get(name).is_some()) {
+    if query.get("format").or(query.get("quality")).or(query.get("thumbnail")).is_some() {
         return Err(invalid("as", "a mask is a PNG; leave out format, quality and thumbnail"));
     }
     let bytes = http.picture(&call, &digest).await?;

@@ -129,7 +129,7 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     };
     drop(workflow);
     call.taken = None;
-    respond_to_submission(&http, &call, &accepted, waits).await.inspect(|_| claim.answered())
+    respond_to_submission(&http, &call, &accepted, waits, claim).await
 }
 
 /// Takes the workflow out of a body as it was written, and leaves an empty object in its place.

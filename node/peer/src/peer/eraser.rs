@@ -14,14 +14,16 @@ use atelier_artifacts::Artifacts;
 use atelier_artifacts::inventory::files_of;
 use atelier_backup::archive::Archiver;
 use atelier_cluster::proposer::Proposer;
+use atelier_ports::blob_store::ShelfError;
 use atelier_ports::maintenance::Upkeep;
 use atelier_ports::view::ViewHandle;
 use atelier_ports::{Clock, Log, RaftStatus};
 use atelier_state::erasure::{Erasure, ErasureStep, STEP_FILES_MAX, Scope};
 use atelier_state::limits::FORGET_JOBS_MAX;
-use atelier_state::{Cancel, CancelCause, Command, Job, LogIndex, Reply, State};
+use atelier_state::{Cancel, CancelCause, Command, Digest, Job, LogIndex, Reply, State};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -40,6 +42,16 @@ struct Eraser {
     artifacts: Arc<Artifacts>,
     archiver: Option<Arc<Archiver>>,
     clock: Arc<dyn Clock>,
+}
+
+/// The latest scrub of this node's log.
+#[derive(Default)]
+struct Scrub {
+    /// The erasures that it is for, each with the entry that began it.
+    erasures: BTreeMap<Scope, LogIndex>,
+    /// `None` once it is done. A retry keeps the index, since each new snapshot would make a slow
+    /// follower begin again.
+    through: Option<LogIndex>,
 }
 
 impl Shared {
@@ -106,11 +118,10 @@ impl Eraser {
     }
 
     async fn clear(&self) {
-        // The erasures for which the log was scrubbed, each with the entry that began it.
-        let mut scrubbed = BTreeMap::new();
+        let mut scrub = Scrub::default();
         loop {
             let begun = self.clock.now();
-            if let Err(error) = self.clear_once(&self.view.state(), &mut scrubbed).await {
+            if let Err(error) = self.clear_once(&self.view.state(), &mut scrub).await {
                 tracing::warn!(%error, "cannot erase data from this node yet; will retry");
             }
             let took = self.clock.now().saturating_sub(begun);
@@ -121,31 +132,51 @@ impl Eraser {
     async fn clear_once(
         &self,
         state: &State,
-        scrubbed: &mut BTreeMap<Scope, LogIndex>,
-    ) -> Result<(), String> {
+        scrub: &mut Scrub,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let node = self.status.borrow().node;
-        let is_due = |(scope, erasure): &(&Scope, &Erasure)| {
-            !erasure.cleared.contains(&node)
-                && !state.jobs_in(scope).any(|job| state.is_erased(job))
-        };
-        let due = Vec::from_iter(state.cluster().erasures.iter().filter(is_due));
-
-        let files = BTreeSet::from_iter(due.iter().flat_map(|(_, it)| &it.files).copied());
-        let left = self.artifacts.erase(files).await.map_err(|error| error.to_string())?;
-
-        if due.iter().any(|(scope, erasure)| scrubbed.get(*scope) != Some(&erasure.begun)) {
-            self.upkeep.scrub(state.applied()).await?;
-            *scrubbed = due.iter().map(|&(scope, it)| (scope.clone(), it.begun)).collect();
+        let mut due = Vec::new();
+        for (scope, erasure) in &state.cluster().erasures {
+            let has_jobs = || state.jobs_in(scope).any(|job| state.is_erased(job));
+            if !erasure.cleared.contains(&node) && !has_jobs() {
+                due.push((scope, erasure, self.files_of(scope, erasure).await?));
+            }
         }
 
-        for (scope, erasure) in due {
+        let files = BTreeSet::from_iter(due.iter().flat_map(|(.., files)| files).copied());
+        let left = self.artifacts.erase(files).await?;
+
+        if due.iter().any(|(scope, it, _)| scrub.erasures.get(*scope) != Some(&it.begun)) {
+            let erasures = due.iter().map(|&(scope, it, _)| (scope.clone(), it.begun)).collect();
+            *scrub = Scrub { erasures, through: Some(state.applied()) };
+        }
+        if let Some(through) = scrub.through {
+            self.upkeep.scrub(through).await?;
+            scrub.through = None;
+        }
+
+        for (scope, erasure, files) in due {
             let is_swept = self.archiver.iter().all(|it| it.has_erased(scope, erasure.begun));
-            if is_swept && !erasure.files.iter().any(|file| left.contains(file)) {
-                self.propose(Command::erase(scope, ErasureStep::Cleared(node, erasure.changed)))
-                    .await;
+            if is_swept && files.is_disjoint(&left) {
+                let cleared = ErasureStep::Cleared(node, erasure.changed);
+                self.propose(Command::erase(scope, cleared)).await;
             }
         }
         Ok(())
+    }
+
+    /// A job names only the fitted copy of an input, so a tenant's erasure adds its uploads.
+    async fn files_of(
+        &self,
+        scope: &Scope,
+        erasure: &Erasure,
+    ) -> Result<BTreeSet<Digest>, ShelfError> {
+        let mut files = BTreeSet::from_iter(erasure.files.iter().copied());
+        if scope.job.is_none() {
+            let age = Duration::from_millis(self.clock.wall_ms().saturating_sub(erasure.begun_ms));
+            files.extend(self.artifacts.uploads_of(&scope.tenant, age).await?);
+        }
+        Ok(files)
     }
 
     /// Returns whether a command was applied. The next round repeats one that was not.

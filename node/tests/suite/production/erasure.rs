@@ -61,6 +61,8 @@ fn an_erased_tenant_leaves_no_trace_although_a_node_was_down() {
     cluster.kill(&[STANDBY]);
     let partial = cluster.cli(&[&erase[..], &["--yes", "--timeout", "10s"]].concat());
     assert_eq!(partial.code, 7, "{}", partial.text);
+    let pending = format!("/api/v1/artifacts/{}", digests[0].as_str().unwrap());
+    eventually("it is not served", || (status(&cluster, PRIMARY, &pending) == 404).then_some(()));
     cluster.start_with_model(STANDBY);
     eventually("the node that returns clears itself", || {
         traces(&cluster, "PRIVATE").is_empty().then_some(())
@@ -98,6 +100,7 @@ fn one_kept_job_is_taken_down_with_its_signed_link() {
     let link = job(&cluster, &kept)["images"][0]["url"].as_str().unwrap().to_owned();
     assert_eq!(cluster.http(PRIMARY, "", &link, None).0, 200);
 
+    assert_eq!(cluster.cli(&["erase", "--job", &kept, "--tenant", "ap", "--yes"]).code, 4);
     cluster.cli(&["erase", "--job", &kept, "--yes"]).ok();
 
     assert_eq!(cluster.http(PRIMARY, "", &link, None).0, 404);
