@@ -53,6 +53,7 @@ def start(cluster: Cluster, tag: str) -> Iterator[Start]:
         process.kill()
 
 
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     "wait_for_all",
     [

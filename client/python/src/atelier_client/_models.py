@@ -119,6 +119,7 @@ class Job:
     strength: float | None = None
     denoise: float | None = None
     mask_mode: str | None = None
+    mask_channel: str | None = None
     mask_blur: int | None = None
     mask_area: str | None = None
     mask_padding: int | None = None

@@ -49,16 +49,20 @@ class Watch:
 
         The oldest wait gets the next stream, since its job is likely to run next.
         """
-        streams, pause = _streams[os.getpid()], 0.0
+        streams = _streams[os.getpid()]
         turn = asyncio.create_task(streams.acquire())
         _waits.add(turn)
         try:
-            while not (await asyncio.wait([turn], timeout=pause))[0]:
+            await asyncio.wait([turn], timeout=0)
+            has_stream = turn.done()
+            while not has_stream:
+                # One more poll after the turn has come saves a connection if the job has ended.
+                has_stream = turn.done()
                 job = await self._transport.request("GET", self._path)
                 yield _FINAL.get(job["phase"], "queued"), {"job": job}
                 if job["phase"] in _FINAL:
                     return
-                pause = len(_waits) / _POLLS_PER_S_MAX
+                await asyncio.wait([turn], timeout=len(_waits) / _POLLS_PER_S_MAX)
 
             # The retry timeout starts now, at the node that the client prefers by now.
             self._attempts = Attempts(self._transport.nodes)
