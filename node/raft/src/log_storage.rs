@@ -36,6 +36,8 @@ pub(super) struct LogStorage {
     memory: Arc<Mutex<Memory>>,
     writer: LogWriter,
     bytes: LogBytes,
+    /// The last entry that this process has purged from the disk. It is locked while a purge is queued.
+    disk_purged: Arc<tokio::sync::Mutex<Option<LogId>>>,
 }
 
 /// Bytes of the entries in memory, as others may watch them.
@@ -66,7 +68,7 @@ impl LogStorage {
             let (place, at) = (store.place(Tree::Log), "start".to_owned());
             LoadError::Corrupt { place, at, reason: error.to_string() }
         })?;
-        Ok((LogStorage { memory: Arc::new(Mutex::new(memory)), writer, bytes }, thread))
+        Ok((LogStorage::new(memory, writer, bytes), thread))
     }
 
     /// Opens as [`LogStorage::open`] does, with a writer that is a task of this one's group.
@@ -76,7 +78,35 @@ impl LogStorage {
     pub(super) fn open_here(store: &Arc<dyn Store>) -> Result<LogStorage, LoadError> {
         let (memory, bytes, extent) = Memory::read(store)?;
         let writer = LogWriter::start_here(store.clone(), extent);
-        Ok(LogStorage { memory: Arc::new(Mutex::new(memory)), writer, bytes })
+        Ok(LogStorage::new(memory, writer, bytes))
+    }
+
+    fn new(memory: Memory, writer: LogWriter, bytes: LogBytes) -> LogStorage {
+        LogStorage {
+            memory: Arc::new(Mutex::new(memory)),
+            writer,
+            bytes,
+            disk_purged: Arc::default(),
+        }
+    }
+
+    /// Purges the entries up to an index from the disk alone. A durable snapshot must cover them.
+    ///
+    /// openraft postpones its own purge for as long as a follower is being sent these entries, which
+    /// may be forever. It reads them from memory, and after a restart finds them purged.
+    pub(super) async fn purge_disk_through(&self, index: u64) {
+        let last = self.memory().entries.get(&index).map(|stored| stored.entry.log_id);
+        if let Some(last) = last {
+            self.purge_disk(last).await;
+        }
+    }
+
+    async fn purge_disk(&self, last: LogId) {
+        let mut purged = self.disk_purged.lock().await;
+        if *purged < Some(last) {
+            self.writer.purge(last.index(), codec::encode_log_id(&last)).await;
+            *purged = Some(last);
+        }
     }
 
     /// Returns how many bytes the entries in memory have.
@@ -346,7 +376,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
             memory.drop_all(dropped, &self.bytes);
             memory.purged = memory.purged.max(Some(log_id));
         }
-        self.writer.purge(log_id.index(), codec::encode_log_id(&log_id)).await;
+        self.purge_disk(log_id).await;
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ use super::options::RaftOptions;
 use super::proposal_batcher::Confluence;
 use super::read_index::ReadIndex;
 use super::runtime::supervised;
+use super::scrub::Files;
 use super::service::RaftService;
 use super::snapshots::Shelf;
 use super::status::{self, Heard};
@@ -48,7 +49,7 @@ pub(super) struct Inner {
     pub(super) dial: Arc<dyn Dial>,
     pub(super) disk: OwnDisk,
     pub(super) disks: Disks,
-    pub(super) shelf: Shelf,
+    pub(super) files: Files,
     pub(super) heard: Heard,
     pub(super) moves: Moves,
     doubts: Doubts,
@@ -109,7 +110,7 @@ impl RaftNode {
         // The others are told of the directory's id.
         store.settled(Tree::Log).await.map_err(LoadError::Store)?;
         let (machine, view) = loaded.machine;
-        let (marks, shelf) = (machine.marks(), loaded.shelf);
+        let (marks, files) = (machine.marks(), loaded.files);
         let (log_bytes, log_thread) = (loaded.log.bytes(), loaded.log_thread);
         let (disks, heard, addresses): (Disks, Heard, Arc<Addresses>) = Default::default();
         let network = || {
@@ -150,7 +151,7 @@ impl RaftNode {
             dial,
             disk,
             disks,
-            shelf,
+            files,
             heard,
             doubts,
             view,
@@ -202,6 +203,7 @@ impl RaftNode {
             tracing::warn!(%error, "raft did not end in good order");
         }
         self.inner.disk.finish_marking().await;
+        self.inner.files.close();
 
         let runtime = lock(&self.inner.home).runtime.take();
         let log_thread = lock(&self.inner.log_thread).take();
@@ -334,7 +336,7 @@ struct Loaded {
     log: LogStorage,
     log_thread: Option<JoinHandle<()>>,
     disk: DiskId,
-    shelf: Shelf,
+    files: Files,
     machine: (StateMachine, watch::Receiver<View>),
 }
 
@@ -365,8 +367,9 @@ fn load(store: &Arc<dyn Store>, fresh: DiskId, has_threads: bool) -> Result<Load
         let (place, at) = (store.place(Tree::State), "snapshot".to_owned());
         return Err(LoadError::Corrupt { place, at, reason }.into());
     }
-    let machine = StateMachine::new(shelf.clone(), meta, state);
-    Ok(Loaded { log, log_thread, disk, shelf, machine })
+    let files = Files::new(shelf.clone(), log.clone());
+    let machine = StateMachine::new(shelf, meta, state);
+    Ok(Loaded { log, log_thread, disk, files, machine })
 }
 
 fn spawn_status(

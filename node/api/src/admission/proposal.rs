@@ -5,7 +5,7 @@ use crate::RequestContext;
 use crate::error::internal;
 use crate::messages::{Messages, errors};
 use atelier_proto::client::v1 as wire;
-use atelier_state::{Command, LogIndex, Reply};
+use atelier_state::{Command, LogIndex, Reply, Submit};
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -23,6 +23,7 @@ impl Admission {
         };
         // A retry only inherits its star, so repeating it does not bring back a removed one.
         let keep = job.submit.keep && job.submit.retry_of.is_none();
+        self.check_not_deleted(context, &job.submit).await?;
         let timeout = self.replica.time_left(context, begun);
 
         // The time before this depends on the request's input images and LoRAs, not on the node.
@@ -49,7 +50,11 @@ impl Admission {
         let mut commands = Vec::new();
         let mut pending = Vec::new();
         for job in jobs {
-            match job {
+            let checked = async {
+                let job = job?;
+                self.check_not_deleted(context, &job.submit).await.map(|()| job)
+            };
+            match checked.await {
                 Ok(job) => {
                     pending.push(Ok((job.submit.job, job.submit.keep)));
                     commands.push(self.replica.with_caller(self.command(job)));
@@ -72,6 +77,21 @@ impl Admission {
             outcomes.push(outcome.await);
         }
         outcomes
+    }
+
+    /// Refuses the repeat of a deleted job without the log, which would hold its prompt again.
+    async fn check_not_deleted(
+        &self,
+        context: &RequestContext,
+        submit: &Submit,
+    ) -> Result<(), Status> {
+        let state = self.replica.state();
+        match state.reply_to_repeat(state.applied(), submit) {
+            Some(Ok(reply @ Reply::Submitted { job, .. })) if state.job(job).is_none() => {
+                self.accepted(context, (state.applied(), reply), false).await.map(drop)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Converts the reply that accepts a job. With `keep`, a repeat stars the job that it repeats.

@@ -20,7 +20,7 @@ use atelier_ports::view::ViewHandle;
 use atelier_ports::{Clock, Log, RaftStatus};
 use atelier_state::erasure::{Erasure, ErasureStep, STEP_FILES_MAX, Scope};
 use atelier_state::limits::FORGET_JOBS_MAX;
-use atelier_state::{Cancel, CancelCause, Command, Digest, Job, LogIndex, Reply, State};
+use atelier_state::{Cancel, Command, Digest, Job, LogIndex, Reply, State};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -33,6 +33,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// A member's round walks all jobs and files, so it pauses this many times as long as that took.
 const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The further wait after a failure.
+const RETRY: Duration = Duration::from_secs(5);
 
 struct Eraser {
     view: ViewHandle,
@@ -98,7 +100,7 @@ impl Eraser {
             covered.partition(|job| job.phase.is_terminal());
 
         let cancel = |job: &&Job| {
-            let reason = CancelCause::Requested.to_stored(state.features());
+            let reason = "erased by an administrator".to_owned();
             let finished_ms = self.clock.wall_ms();
             self.propose(Command::Cancel(Cancel { job: job.id(), reason, finished_ms }))
         };
@@ -123,6 +125,7 @@ impl Eraser {
             let begun = self.clock.now();
             if let Err(error) = self.clear_once(&self.view.state(), &mut scrub).await {
                 tracing::warn!(%error, "cannot erase data from this node yet; will retry");
+                self.clock.sleep(RETRY).await;
             }
             let took = self.clock.now().saturating_sub(begun);
             self.clock.sleep((took * PAUSE_FACTOR).clamp(PAUSE, PAUSE_MAX)).await;
