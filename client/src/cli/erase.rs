@@ -7,7 +7,7 @@ use clap::builder::NonEmptyStringValueParser;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::cli::backup::list::gather;
+use crate::cli::backup::list::gather_within;
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::failure::{Exit, Failure, reason};
 use crate::cli::operator::{confirm, who};
@@ -18,6 +18,8 @@ use crate::cli::output::text::{named, note, rfc3339};
 /// How long the command waits for the nodes, unless `--timeout` is given.
 const WAIT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(500);
+/// How long it waits for a node's list of backups.
+const LIST_WAIT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, clap::Args)]
 #[command(group(clap::ArgGroup::new("scope").required(true).multiple(true)))]
@@ -116,7 +118,7 @@ async fn report(
     verb: &str,
     outcome: Outcome,
 ) -> Result<Exit, Failure> {
-    let (backups, exit) = match gather(context).await {
+    let (backups, exit) = match gather_within(context, LIST_WAIT).await {
         Ok(listed) => listed,
         Err(failure) if failure.exit == Exit::Usage => (Vec::new(), Exit::Ok),
         Err(failure) => {

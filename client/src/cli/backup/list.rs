@@ -49,12 +49,21 @@ fn remarks(backup: &StoredBackup) -> String {
 }
 
 /// Asks every permanent member, and returns each backup once, oldest first.
-pub(crate) async fn gather(context: &Context) -> Result<(Vec<StoredBackup>, Exit), Failure> {
+pub(super) async fn gather(context: &Context) -> Result<(Vec<StoredBackup>, Exit), Failure> {
+    gather_within(context, Duration::MAX).await
+}
+
+/// As [`gather`], but waits no longer than `limit` for a member.
+pub(crate) async fn gather_within(
+    context: &Context,
+    limit: Duration,
+) -> Result<(Vec<StoredBackup>, Exit), Failure> {
     let members = permanent(&Reader::unconfirmed(context).await?.client.members().await?);
-    let lists = join_all(members.iter().map(|member| list_at(context, member))).await;
+    let ask = |member| tokio::time::timeout(limit, list_at(context, member));
+    let lists = join_all(members.iter().map(ask)).await;
     let (mut found, mut is_listed, mut failures) = (BTreeMap::new(), false, Vec::new());
     for (member, lists) in members.iter().zip(lists) {
-        for list in lists {
+        for list in lists.unwrap_or_else(|_| vec![Err("no response".to_owned())]) {
             match list {
                 Ok(list) => {
                     is_listed |= list.is_some();
