@@ -49,8 +49,17 @@ it("outpainting and ControlNet inpainting start at strength 1, unless a job had 
 
 it("a mask without a size keeps the input's size, also when its job is reused", () => {
   const open = { width: "", height: "" };
-  expect([keepsSize(open, true), keepsSize(open, false), keepsSize({ width: "64" }, true)]).toEqual([true, false, false]);
-  const large = { image: "a", mask: "b", width: 2048, height: 1536, result_width: 4000, result_height: 3000 };
+  expect([keepsSize(open, true), keepsSize(open, false), keepsSize({ width: "64" }, true)]).toEqual(
+    [true, false, false],
+  );
+  const large = {
+    image: "a",
+    mask: "b",
+    width: 2048,
+    height: 1536,
+    result_width: 4000,
+    result_height: 3000,
+  };
   expect(fromJob(job(large), 0)).toMatchObject(open);
   expect(fromJob(job({ ...large, mask_area: "masked" }), 0)).toMatchObject({ width: "2048" });
 });

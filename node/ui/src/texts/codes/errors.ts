@@ -133,7 +133,8 @@ export const errors: Record<string, string> = {
   job_not_failed: "任务 {job} 的状态是 {phase}，只有失败或图片已丢失的任务才能重试",
   served_not_retried: "任务 {job} 是发给上游模型的请求，其请求体不会保存；请重新发送请求",
   retry_purged: "任务 {job} 已重试为 {retry}，后者已结束并被清除；请提交新任务",
-  key_job_deleted: "此请求重复了任务 {job}，该任务已结束并被删除；如需再次运行，请使用新的幂等键和任务 ID",
+  key_job_deleted:
+    "此请求重复了任务 {job}，该任务已结束并被删除；如需再次运行，请使用新的幂等键和任务 ID",
   idempotency_conflict:
     "此幂等键或任务 ID 已用于另一个请求（任务 {job}）；请原样重复该请求，或使用新的标识",
   lease_ended: "租约已结束；此任务最新的令牌是 {token}",

@@ -86,7 +86,8 @@ export const findings: Record<string, string> = {
   archive_current: "没有等待归档的任务",
   archive_backlog: "有 {count} 个保留的任务等待归档；最早的一个在 {minutes} 分钟前成功",
   archive_attempt_failed: "最近一次归档失败：{reason}",
-  erasure_waits: "进行中的彻底删除：{count} 项；最早的一项开始于 {minutes} 分钟前，正在等待这些节点：{nodes}",
+  erasure_waits:
+    "进行中的彻底删除：{count} 项；最早的一项开始于 {minutes} 分钟前，正在等待这些节点：{nodes}",
   fix_erasure: "请启动或移除这些节点；运行中节点的日志会给出原因，例如存储桶拒绝删除",
   archive_at_limit: "新的保留请求会被拒绝（archive.backlog_max）",
   fix_archive:

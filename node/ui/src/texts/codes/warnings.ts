@@ -38,7 +38,8 @@ export const warnings: Record<string, string> = {
   mask_may_be_inverted:
     "已重绘蒙版的不透明区域，但它看起来像一张擦除了一块的图片；要重绘擦除的区域，请反转蒙版或将 mask_channel 设为 transparency，设为 opacity 则不再提示",
   mask_has_colors: "蒙版带有颜色且背景不是黑色，已重绘其浅色区域；请在黑色背景上用白色涂出该区域",
-  mask_without_alpha: "蒙版没有透明区域，已改为重绘其浅色区域；请擦除该区域，或选择其他 mask_channel",
+  mask_without_alpha:
+    "蒙版没有透明区域，已改为重绘其浅色区域；请擦除该区域，或选择其他 mask_channel",
   mask_rounded:
     "蒙版的灰色区域已取整为黑或白；将 mask_mode 设为 soft 可按灰度混合，设为 hard 则不再提示",
   upscale_stretches: "放大会把 {from} 拉伸为 {to}；使用倍数可保持宽高比",
