@@ -20,7 +20,7 @@ pub use geometry::Resize;
 pub use image::RgbImage;
 pub use input::Input;
 
-use crate::mask::SELECTED_MIN;
+use super::mask::SELECTED_MIN;
 use geometry::{Region, centred, resized};
 use image::{GrayImage, Rgb, imageops};
 
