@@ -115,7 +115,8 @@ pub(super) async fn judge(context: &Context, members: &[u64]) -> Result<(), Brok
     check_twin(context, members).map_err(broken)
 }
 
-fn own_jobs() -> impl Iterator<Item = u64> {
+/// Lists the numbers of the erased tenant's jobs.
+pub(super) fn own_jobs() -> impl Iterator<Item = u64> {
     EARLY.chain(LATE).chain([SHARED])
 }
 

@@ -297,6 +297,7 @@ pub(super) fn judge(context: &Context) -> Result<(), Broken> {
         _ => None,
     });
     let deleted = context.plan.webhook_jobs().filter(|job| webhooks::is_deleted(*job));
+    let deleted = deleted.chain(super::erasure::own_jobs());
     let manual = manual.chain(context.plan.regenerated_jobs().chain(deleted).map(id_in_state));
     let mut retention = Retention::new(Key::Greedy.name(), manual.collect());
     let (mut state, mut stars) = (State::new(), context.plan.has_stars().then(Stars::default));
