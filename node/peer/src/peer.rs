@@ -106,7 +106,7 @@ pub struct Peer {
 impl Peer {
     /// Starts everything, and forms the cluster where that is this peer's part. It returns before the
     /// peer is ready: see [`Peer::ready`]. Without listeners it is reached by its
-    /// [`Peer::routes`] alone, and Raft runs on the threads of whoever starts it. `overrides`
+    /// [`Peer::routes`] alone, and Raft runs on the caller's runtime. `overrides`
     /// replaces some defaults.
     ///
     /// # Errors
