@@ -1,9 +1,12 @@
-/** Writes docs/web-ui*.png from a demo that has no jobs yet: `npm run screenshots`. */
+/**
+ * Writes docs/web-ui*.png from a demo that has no jobs yet: `npm run screenshots`.
+ * The last screenshot kills a node, so it needs WORKER_PIDS besides PEERS.
+ */
 
 import { join } from "node:path";
 import type { Page } from "@playwright/test";
 import { TOY_WORDS } from "../src/draw/toy";
-import { peers } from "./peers";
+import { peers, pidsByNode } from "./peers";
 import { follow } from "./pictures";
 import { expect, open, order, state, test } from "./test";
 import { SLOW } from "./viewer";
@@ -41,4 +44,30 @@ test("the manual's screenshots", async ({ page, request }) => {
   await expect(page.locator("tbody tr").nth(IMAGES)).toBeAttached();
   await save(page, "web-ui-jobs.png");
   await page.unrouteAll({ behavior: "ignoreErrors" });
+});
+
+test("the Cluster page during a failover", async ({ page, request, tolerate }) => {
+  await page.setViewportSize({ width: 1440, height: 750 });
+  await open(page, "#/cluster");
+  const members = page.getByRole("region", { name: "Members" }).first();
+  await expect(members.getByText("leader", { exact: true })).toHaveCount(1);
+  for (let seed = 0; seed < 4; seed += 1) {
+    const data = { prompt: "a dog on a red background", seed, steps: 50, count: 2 };
+    await expect(await request.post(`${peers[0]}/api/v1/jobs`, { data })).toBeOK();
+  }
+  // The page learns of the other nodes from these responses.
+  await page.waitForResponse(
+    (reply) => reply.headers()["x-atelier-nodes"]?.split(" ").length === 2,
+  );
+
+  // Node 1 served the page.
+  const pid = pidsByNode().get(1);
+  if (!pid) throw new Error("WORKER_PIDS does not name node 1");
+  process.kill(pid, "SIGKILL");
+  await expect(page.locator(".banner a")).toHaveCount(1);
+  await expect(page.getByText("2 of 3 up")).toBeVisible();
+  await expect(page.getByText("0 more may fail")).toBeVisible();
+  await expect(members.getByText("1 / 1")).toHaveCount(2);
+  await save(page, "web-ui-failover.png");
+  tolerate(/ERR_CONNECTION|ERR_FAILED|ERR_INCOMPLETE|ERR_ABORTED|status of 503/);
 });
