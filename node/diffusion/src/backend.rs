@@ -468,7 +468,7 @@ impl AnyPipeline {
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
         let model = Pipeline::<B>::load_planned(source, device, setup, digests, watch)?;
-        let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-7");
+        let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-8");
         let probe = fingerprint::<B>(device, model.precision.dtype());
         Ok(Self {
             planner: Planner::start(&model, source)?,

@@ -1,4 +1,5 @@
 //! The instruction set that the CPU's kernels use: the processor's best, or a lower one on request.
+//! Also what they need of its caches.
 
 use std::sync::LazyLock;
 
@@ -116,6 +117,50 @@ pub(crate) fn arch() -> Arch {
 /// The bound matters: a closure that could be called twice is reached through a shim, which is not inlined.
 pub(crate) fn vectorised(work: impl FnOnce()) {
     arch().dispatch(work);
+}
+
+/// A level of the processor's cache.
+#[derive(Clone, Copy)]
+pub(crate) enum Cache {
+    L1,
+    L2,
+}
+
+impl Cache {
+    /// Asks the processor to load the line of an address into this cache. An invalid one is ignored.
+    #[inline(always)]
+    pub(crate) fn prefetch<T>(self, address: *const T) {
+        #[cfg(target_arch = "x86_64")]
+        // SAFETY: every x86-64 processor has SSE, and a prefetch changes nothing.
+        unsafe {
+            use std::arch::x86_64::{_MM_HINT_T0, _MM_HINT_T1, _mm_prefetch};
+            match self {
+                Self::L1 => _mm_prefetch::<_MM_HINT_T0>(address.cast()),
+                Self::L2 => _mm_prefetch::<_MM_HINT_T1>(address.cast()),
+            }
+        }
+        #[cfg(not(target_arch = "x86_64"))]
+        let _ = (self, address);
+    }
+}
+
+/// Returns the bytes of L2 cache for each thread; 512 KiB if the processor does not report it.
+pub(crate) fn l2_bytes() -> usize {
+    // A hypervisor takes microseconds to answer.
+    static BYTES: LazyLock<Option<usize>> = LazyLock::new(reported_l2_bytes);
+    BYTES.unwrap_or(512 << 10)
+}
+
+#[cfg(target_arch = "x86_64")]
+fn reported_l2_bytes() -> Option<usize> {
+    let cache = raw_cpuid::CpuId::new().get_cache_parameters()?.find(|cache| cache.level() == 2)?;
+    let lines = cache.sets() * cache.associativity() * cache.physical_line_partitions();
+    Some(lines * cache.coherency_line_size() / cache.max_cores_for_cache())
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+fn reported_l2_bytes() -> Option<usize> {
+    None
 }
 
 /// Marks an outer loop whose body is vector code already.

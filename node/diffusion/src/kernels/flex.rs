@@ -409,7 +409,7 @@ fn strips<'a>(
 
 /// Returns zeros for a result.
 fn buffer(count: usize) -> Vec<f32> {
-    super::pages::zeros(count)
+    super::pages::reused_zeros(count)
 }
 
 /// Sums `term` of all values: lanes of f32 over short stretches, those in f64.

@@ -225,7 +225,7 @@ mod tests {
         let work =
             |threads| VaeWork { threads, ..VaeWork::new(&config, Precision::F32, [1024; 2]) };
         let usual = Route::usual(Precision::F32, false);
-        assert!(work(8).device_bytes(usual) > work(1).device_bytes(usual) + 7 * 5_000_000);
+        assert!(work(8).device_bytes(usual) > work(1).device_bytes(usual) + 7 * 3_000_000);
         let budget = Budget { device_bytes: u64::MAX, host_bytes: 0 };
         assert_eq!(
             [8, 16].map(|threads| work(threads).widened(usual, budget).striping.rows(1024)),

@@ -21,14 +21,12 @@ pub(super) fn attend(
 ) {
     let (width, keys) = (heads * head_dim, k.count);
     let scale = (1.0 / (head_dim as f64).sqrt()) as f32;
-    let lay_out = |head: usize| {
-        let k = Panels::new(&k.values[head * head_dim..], [head_dim, keys], [1, k.stride]);
-        (k, Panels::new(&v.values[head * head_dim..], [keys, head_dim], [v.stride, 1]))
-    };
-    let laid_out: Vec<_> = (0..kv_heads).into_par_iter().map(lay_out).collect();
-    output.par_chunks_mut(QUERIES * width).enumerate().for_each(|(task, output)| {
-        strips(output.chunks_mut(width), head_dim).for_each(|(head, rows)| {
-            let (k, v) = &laid_out[head / (heads / kv_heads)];
+    // Heads are outermost, so that the keys and values in use stay in a cache.
+    strips(output.chunks_mut(width), head_dim).for_each(|(head, mut output)| {
+        let column = head / (heads / kv_heads) * head_dim;
+        let k = Panels::new(&k.values[column..], [head_dim, keys], [1, k.stride]);
+        let v = Panels::new(&v.values[column..], [keys, head_dim], [v.stride, 1]);
+        output.par_chunks_mut(QUERIES).enumerate().for_each(|(task, rows)| {
             let (first, count) = (task * QUERIES, rows.len());
             let values = &q.values[first * q.stride + head * head_dim..];
             let mut scores = k.product(Rows { values, count, stride: q.stride });
@@ -43,7 +41,7 @@ pub(super) fn attend(
                 );
             }
             let out = v.product(Rows { values: &scores, count, stride: k.stride() });
-            for (row, out) in rows.into_iter().zip(out.chunks_exact(v.stride())) {
+            for (row, out) in rows.iter_mut().zip(out.chunks_exact(v.stride())) {
                 row.copy_from_slice(&out[..head_dim]);
             }
         });

@@ -134,6 +134,11 @@ impl Convolution {
     }
 }
 
+/// Returns the most values that a thread holds for one block: its four phases, and its sums.
+pub(super) fn scratch_values(channels: usize) -> usize {
+    channels * (4 * (BLOCK[0] + 2) + BLOCK[0]) * (BLOCK[1] + 2)
+}
+
 /// Some pixels of a picture.
 struct Block {
     rows: Range<usize>,

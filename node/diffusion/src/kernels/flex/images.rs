@@ -7,7 +7,7 @@ use burn::backend::flex::Flex;
 use burn::tensor::Tensor;
 use rayon::prelude::*;
 
-use super::convolution::Convolution;
+use super::convolution::{self, Convolution};
 use super::{Values, buffer, silu, sum, tensor, vectorised, winograd, winograd_2d};
 use crate::kernels::window::Window;
 use crate::kernels::{ConvKind, Then};
@@ -122,8 +122,9 @@ impl Prepared {
 /// Returns the memory that a convolution of at most `channels` needs beside its tensors, for a
 /// strip of `rows`: its transformed weight, and scratch memory for each thread that finds work.
 pub(crate) fn convolution_scratch_bytes(channels: usize, rows: usize, threads: usize) -> u64 {
-    // The other algorithms need less.
+    // Winograd's algorithm in one dimension needs less than these two.
     let [shared, each] = winograd_2d::scratch_values(channels);
+    let each = each.max(convolution::scratch_values(channels));
     ((shared + each * threads.min(rows.div_ceil(4))) * size_of::<f32>()) as u64
 }
 

@@ -3,7 +3,7 @@
 //! `yᵀ = W · xᵀ`. The weight is read row by row as it is stored, and a few rows at a time are
 //! converted into a buffer that fits the L1 cache. The activations are transposed and converted
 //! once for each product, so that the lanes of a vector are tokens. Sums are F32, in an order that
-//! does not depend on the number of threads.
+//! does not depend on the number of threads or on the size of the cache.
 //!
 //! A [`Format`] is the type that both factors are converted to. A [`Kernel`] multiplies one format
 //! with one instruction set, and `select` chooses among them.
@@ -20,6 +20,7 @@ mod int8;
 mod k_quants;
 mod outliers;
 mod select;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod transpose;
@@ -33,8 +34,9 @@ use rayon::prelude::*;
 
 pub(crate) use self::select::instructions;
 pub(super) use self::select::{attend, linear};
+use self::tasks::Tasks;
 use super::{strips, vectorised};
-use crate::isa::one_by_one;
+use crate::isa::{Cache, one_by_one};
 use crate::weights::PackedMatrix;
 
 /// Terms that are summed in registers; a multiple of every block size.
@@ -43,10 +45,6 @@ const DEPTH: usize = 256;
 const DEPTH_STEP: usize = 32;
 /// Tokens of a panel: two vectors of 512 bits.
 const TOKENS: usize = 32;
-/// Weight rows of a task at least; a multiple of every kernel's rows.
-const TASK_ROWS: usize = 96;
-/// Panels of a task at most. Their inputs and sums stay in the L2 cache.
-const TASK_PANELS: usize = 18;
 
 /// A value that begins at a cache line.
 #[derive(Clone, Copy)]
@@ -106,14 +104,9 @@ impl<'a> Span<'a> {
     /// Asks the processor to load it: rows are too far apart for its own prefetcher.
     #[inline(always)]
     fn prefetch(self) {
-        #[cfg(target_arch = "x86_64")]
-        {
-            use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
-            let bytes = self.bytes();
-            for byte in bytes.iter().step_by(64).chain(bytes.last()) {
-                // SAFETY: every x86-64 processor has SSE, and a prefetch changes nothing.
-                unsafe { _mm_prefetch::<_MM_HINT_T1>(std::ptr::from_ref(byte).cast()) };
-            }
+        let bytes = self.bytes();
+        for byte in bytes.iter().step_by(64).chain(bytes.last()) {
+            Cache::L2.prefetch(byte);
         }
     }
 }
@@ -148,9 +141,20 @@ impl<'a, F: Format> Work<'a, F> {
         self,
     ) -> impl Iterator<Item = (&'a [F::Row; ROWS], &'a F::Panel, &'a mut [Line; ROWS])> {
         let (groups, panels) = (self.rows.as_chunks().0, self.panels);
-        let sums = self.sums.as_chunks_mut().0.iter_mut().enumerate();
-        sums.map(move |(at, sums)| (&groups[at / panels.len()], &panels[at % panels.len()], sums))
+        let pairs = groups.iter().flat_map(move |rows| panels.iter().map(move |one| (rows, one)));
+        pairs.zip(self.sums.as_chunks_mut().0).map(|((rows, panel), sums)| (rows, panel, sums))
     }
+}
+
+/// `output = x Wᵀ`, where `W` is the parts one after another.
+struct Product<'a, 'b> {
+    /// `[tokens, in]`
+    x: &'a [f32],
+    parts: &'a [PackedMatrix],
+    /// One slice of `[out]` for each token.
+    output: &'a mut [&'b mut [f32]],
+    /// The size of one thread's L2 cache.
+    cache_bytes: usize,
 }
 
 /// The innermost product of a format, for one instruction set.
@@ -167,35 +171,23 @@ impl<F: Format> Kernel<F> {
         unsafe { (self.run)(work) }
     }
 
-    /// Computes `x Wᵀ` on all threads, where `W` is the parts one after another.
-    ///
-    /// # Shapes
-    /// - x: `[tokens, in]`; output: one slice of `[out]` for each token
-    fn product(&self, x: &[f32], parts: &[PackedMatrix], output: &mut [&mut [f32]]) {
-        let prepare =
-            |x: &[f32]| (rearranged::<F>(x, parts[0].shape()[1]), |_: &[Span], _: &mut [Line]| {});
-        self.in_tasks(x, parts, output, prepare);
+    /// Computes a product on all threads.
+    fn product(&self, product: Product) {
+        let d_in = product.parts[0].shape()[1];
+        let prepare = |x: &[f32]| (rearranged::<F>(x, d_in), |_: &[Span], _: &mut [Line]| {});
+        self.in_tasks(product, prepare);
     }
 
     /// As [`Self::product`]. For a block of tokens, `prepare` returns what [`rearranged`] does, and
     /// a function that finishes the sums of one group of rows.
     fn in_tasks<Finish: Fn(&[Span], &mut [Line]) + Sync>(
         &self,
-        x: &[f32],
-        parts: &[PackedMatrix],
-        output: &mut [&mut [f32]],
+        Product { x, parts, output, cache_bytes }: Product,
         prepare: impl Fn(&[f32]) -> (Vec<F::Panel>, Finish) + Sync,
     ) {
         let d_in = parts[0].shape()[1];
         let d_out: usize = parts.iter().map(|part| part.shape()[0]).sum();
-        // Blocks of equal size: each converts the whole weight once.
-        let panels = output.len().div_ceil(TOKENS).max(1);
-        let blocks = panels.div_ceil(TASK_PANELS);
-        let block = panels.div_ceil(blocks) * TOKENS;
-        // A kernel of more rows is faster, and needs larger tasks to read the activations less
-        // often. No sum depends on where tasks are cut.
-        let is_plenty = blocks * d_out / (8 * self.rows) >= 4 * rayon::current_num_threads();
-        let rows = if is_plenty { 8 * self.rows } else { TASK_ROWS };
+        let Tasks { tokens: block, rows } = Tasks::new(self, [output.len(), d_out], cache_bytes);
         output.par_chunks_mut(block).zip(x.par_chunks(block * d_in)).for_each(|(output, x)| {
             let (panels, finish) = prepare(x);
             let output = output.iter_mut().map(|token| &mut **token);

@@ -1,4 +1,4 @@
-//! Attention with 16-bit factors, a block of keys at a time.
+//! Attention for one head and one block of keys at a time, with factors in 16 bits or in F32.
 //!
 //! Keys and values take the place of weights, and a panel of queries that of tokens. So the lanes
 //! of a vector are queries, the softmax needs no sum across lanes, and its result is already in the
@@ -39,10 +39,14 @@ struct Block<F: Format> {
     values: Vec<F::Row>,
 }
 
-/// What one thread keeps from one panel of queries to the next.
-struct Scratch<F: Format> {
-    scores: Vec<Line>,
-    shares: Box<F::Panel>,
+/// Panels of queries that meet a block of keys while it is in the L2 cache.
+const TASK_PANELS: usize = 8;
+
+/// A panel of queries, and its result from the keys so far.
+struct Queries<F: Format> {
+    panel: F::Panel,
+    softmax: Softmax,
+    /// One line for each channel.
     sums: Vec<Line>,
 }
 
@@ -70,17 +74,11 @@ impl<F: FromValues> Kernel<F> {
             if !blocks.iter().all(|block| block.is_precise) {
                 return attend_in_f32([(q, head), (k, kv_head), (v, kv_head)], head_dim, output);
             }
-            let scratch =
-                || Scratch { scores: Vec::new(), shares: Box::new(zeroed()), sums: Vec::new() };
-            let panels = output.par_chunks_mut(TOKENS).enumerate();
-            panels.for_each_init(scratch, |scratch, (panel, output)| {
-                let queries = columns(q, head, panel * TOKENS, TOKENS);
-                let queries = panel_of::<F>(queries, &mut scratch.scores);
-                vectorised(
-                    #[inline(always)]
-                    || self.attend_panel(&queries, &blocks, head_dim, scratch),
-                );
-                transpose::to_tokens(&scratch.sums, output, 0);
+            let tasks = output.par_chunks_mut(TASK_PANELS * TOKENS).enumerate();
+            tasks.with_max_len(1).for_each(|(task, output)| {
+                let count = TASK_PANELS * TOKENS;
+                let queries: Vec<_> = columns(q, head, task * count, count).collect();
+                self.attend_task(&queries, &blocks, output);
             });
         });
     }
@@ -113,32 +111,46 @@ impl<F: FromValues> Kernel<F> {
         block
     }
 
-    /// Leaves the result in `sums`, one line for each channel.
-    #[inline(always)]
-    fn attend_panel(
-        &self,
-        queries: &F::Panel,
-        blocks: &[Block<F>],
-        head_dim: usize,
-        Scratch { scores, shares, sums }: &mut Scratch<F>,
-    ) {
+    /// Attends with some queries of one head, which each have a slice of the output.
+    fn attend_task(&self, queries: &[&[f32]], blocks: &[Block<F>], output: &mut [&mut [f32]]) {
+        let head_dim = queries[0].len();
         let scale = (std::f64::consts::LOG2_E / (head_dim as f64).sqrt()) as f32;
-        let mut softmax = Softmax { most: [f32::MIN; TOKENS], totals: [0.0; TOKENS], scale };
-        sums.clear();
-        sums.resize(head_dim.next_multiple_of(self.rows), zeroed());
+        let (mut scores, mut shares) = (Vec::new(), Box::new(zeroed::<F::Panel>()));
+        let panels = queries.chunks(TOKENS).map(|queries| Queries::<F> {
+            panel: panel_of::<F>(queries.iter().copied(), &mut scores),
+            softmax: Softmax { most: [f32::MIN; TOKENS], totals: [0.0; TOKENS], scale },
+            sums: vec![zeroed(); head_dim.next_multiple_of(self.rows)],
+        });
+        let mut panels: Vec<_> = panels.collect();
+
+        let multiply_add = |rows: &[F::Row], panel: &F::Panel, depth: usize, sums: &mut [Line]| {
+            let (panels, depth) = (slice::from_ref(panel), depth.next_multiple_of(DEPTH_STEP));
+            self.accumulate(Work { rows, panels, depth, sums });
+        };
         for Block { count, keys, values, .. } in blocks {
-            scores.clear();
-            scores.resize(keys.len(), zeroed());
-            let (panels, depth) = (slice::from_ref(queries), head_dim.next_multiple_of(DEPTH_STEP));
-            self.accumulate(Work { rows: keys, panels, depth, sums: scores });
-            scores.truncate(*count);
-            multiply(sums, &softmax.add(scores));
-            scores.resize(count.next_multiple_of(DEPTH_STEP), zeroed());
-            F::put_panel(shares, scores);
-            let (panels, depth) = (slice::from_ref(&**shares), scores.len());
-            self.accumulate(Work { rows: values, panels, depth, sums });
+            for Queries { panel, softmax, sums } in &mut panels {
+                scores.clear();
+                scores.resize(keys.len(), zeroed());
+                multiply_add(keys, panel, head_dim, &mut scores);
+                vectorised(
+                    #[inline(always)]
+                    || {
+                        scores.truncate(*count);
+                        multiply(sums, &softmax.add(&mut scores));
+                        scores.resize(count.next_multiple_of(DEPTH_STEP), zeroed());
+                        F::put_panel(&mut shares, &mut scores);
+                    },
+                );
+                multiply_add(values, &shares, *count, sums);
+            }
         }
-        multiply(sums, &per_token(|query| 1.0 / softmax.totals[query]));
+
+        for (Queries { softmax, sums, .. }, output) in
+            panels.iter_mut().zip(output.chunks_mut(TOKENS))
+        {
+            multiply(sums, &per_token(|query| 1.0 / softmax.totals[query]));
+            transpose::to_tokens(sums, output, 0);
+        }
     }
 }
 

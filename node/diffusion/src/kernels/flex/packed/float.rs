@@ -2,13 +2,19 @@
 //!
 //! Each sum has the same order at every vector width.
 
+use std::ptr;
+
 use pulp::bytemuck::{cast_slice, cast_slice_mut};
 use pulp::{Simd, WithSimd};
 
+use super::super::LANES;
+use super::attention::FromValues;
 use super::{Aligned, DEPTH, Format, Kernel, Line, Span, TOKENS, Work};
-use crate::isa::arch;
+use crate::isa::{Cache, arch};
 
 const ROWS: usize = 12;
+/// How far a panel is read ahead, because it is too large to stay in the L1 cache.
+const BYTES_AHEAD: usize = 8 * size_of::<Line>();
 
 type Panel = [Line; DEPTH];
 type Row = Aligned<[f32; DEPTH]>;
@@ -34,12 +40,21 @@ impl Format for Float {
     }
 }
 
+impl FromValues for Float {
+    #[inline(always)]
+    fn put_values(row: &mut Row, values: &[f32]) {
+        row.0[..values.len()].copy_from_slice(values);
+    }
+}
+
 impl WithSimd for Work<'_, Float> {
     type Output = ();
 
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) {
+        let depth = self.depth.min(DEPTH);
         for (rows, panel, sums) in self.tiles::<ROWS>() {
+            let panel = &panel[..depth];
             // Twelve rows of two vectors take 27 registers with their factors, six rows take 15.
             if S::REGISTER_COUNT >= 32 {
                 tiles::<S, ROWS>(simd, rows, panel, sums);
@@ -51,13 +66,16 @@ impl WithSimd for Work<'_, Float> {
 }
 
 #[inline(always)]
-fn tiles<S: Simd, const N: usize>(simd: S, rows: &[Row], panel: &Panel, sums: &mut [Line]) {
+fn tiles<S: Simd, const N: usize>(simd: S, rows: &[Row], panel: &[Line], sums: &mut [Line]) {
     let width = 2 * S::F32_LANES;
     for (rows, sums) in rows.as_chunks::<N>().0.iter().zip(sums.as_chunks_mut::<N>().0) {
         for first in (0..TOKENS / width).map(|tile| tile * width) {
             let mut tile = [[simd.splat_f32s(0.0); 2]; N];
             for (k, line) in panel.iter().enumerate() {
                 let x: &[S::f32s] = cast_slice(&line.0[first..first + width]);
+                for vector in x.iter().step_by(LANES / S::F32_LANES) {
+                    Cache::L1.prefetch(ptr::from_ref(vector).wrapping_byte_add(BYTES_AHEAD));
+                }
                 for i in 0..N {
                     let weight = simd.splat_f32s(rows[i].0[k]);
                     tile[i][0] = simd.mul_add_e_f32s(weight, x[0], tile[i][0]);

@@ -12,10 +12,9 @@ use rayon::prelude::*;
 
 use super::vector::{ROWS, Tiled, Vector};
 use super::{
-    Aligned, DEPTH, Format, Kernel, Line, Span, TOKENS, Work, per_token, transpose, vectorised,
-    zeroed,
+    Aligned, DEPTH, Format, Kernel, Line, Product, Span, TOKENS, Work, per_token, transpose,
+    vectorised, zeroed,
 };
-use crate::weights::PackedMatrix;
 use crate::weights::int8::{quantize_row, rescaled};
 
 const QUADS: usize = DEPTH / 4;
@@ -168,15 +167,11 @@ pub(super) fn portable() -> Kernel<Int8<false>> {
 
 impl<const SPLITS: bool> Kernel<Int8<SPLITS>> {
     /// As [`Kernel::product`], for rotated parts of one group size.
-    pub(super) fn exact_product(
-        &self,
-        x: &[f32],
-        parts: &[PackedMatrix],
-        output: &mut [&mut [f32]],
-    ) {
+    pub(super) fn exact_product(&self, product: Product) {
+        let parts = product.parts;
         let (d_in, group) = (parts[0].shape()[1], parts[0].rotation().expect("a rotated matrix"));
         assert!(parts.iter().all(|part| part.rotation() == Some(group)));
-        self.in_tasks(x, parts, output, |x| {
+        self.in_tasks(product, |x| {
             let quantized = x.par_chunks(TOKENS * d_in).map(|x| quantized(x, d_in, group));
             let (by_tokens, scales): (Vec<_>, Vec<_>) = quantized.unzip();
             let of_depth = |depth: usize| by_tokens.iter().map(move |panels| panels[depth]);

@@ -223,10 +223,10 @@ impl<const BITS: usize> KQuant<BITS> {
             for group in 0..DEPTH / Self::GROUP {
                 for run in 0..Self::GROUP / 4 / Self::RUN {
                     let (first, mut short) = (group * Self::GROUP / 4 + run * Self::RUN, dots);
-                    for k in 0..Self::RUN {
-                        let x = V::load(&panel.quads.0[first + k], strip);
+                    for (k, line) in panel.quads.0[first..][..Self::RUN].iter().enumerate() {
+                        let x = V::load(line, strip);
                         for (short, row) in short.iter_mut().zip(rows) {
-                            let quad = V::splat(row.quads[first + k]);
+                            let quad = V::splat(row.quads[first..][k]);
                             for j in 0..2 {
                                 short[j] = match k {
                                     0 => quad.byte_pairs(x[j]),

@@ -19,13 +19,13 @@ use std::sync::{Arc, LazyLock};
 use super::super::product::Rows;
 use super::attention::FromValues;
 use super::int8::{self, Int8};
-use super::{DEPTH, Format, Kernel, float};
-use crate::isa::Isa;
+use super::{DEPTH, Format, Kernel, Product, float};
+use crate::isa::{Isa, l2_bytes};
 use crate::noise::{Purpose, normal};
 use crate::weights::int8::{dot, quantize_row, rescaled};
 use crate::weights::{Encoding, PackedMatrix};
 
-type Product = dyn Fn(&[f32], &[PackedMatrix], &mut [&mut [f32]]) + Send + Sync;
+type Multiply = dyn Fn(Product) + Send + Sync;
 type Attention = dyn Fn([Rows; 3], [usize; 3], &mut [f32]) + Send + Sync;
 
 /// The weights that a kernel is for.
@@ -62,13 +62,13 @@ impl Takes {
 pub(super) struct Candidate {
     pub(super) name: &'static str,
     pub(super) takes: Takes,
-    product: Box<Product>,
+    product: Box<Multiply>,
     pub(super) attention: Option<Box<Attention>>,
 }
 
 impl Candidate {
     pub(super) fn new<F: Format>(name: &'static str, takes: Takes, kernel: Kernel<F>) -> Self {
-        let product: Box<Product> = Box::new(move |x, parts, out| kernel.product(x, parts, out));
+        let product: Box<Multiply> = Box::new(move |product| kernel.product(product));
         Self { name, takes, product, attention: None }
     }
 
@@ -83,27 +83,36 @@ impl Candidate {
         Self {
             name,
             takes,
-            product: Box::new(move |x, parts, out| kernel.product(x, parts, out)),
+            product: Box::new(move |product| kernel.product(product)),
             attention: Some(Box::new(move |qkv, heads, out| same.attend(qkv, heads, out))),
         }
     }
 
     pub(super) fn exact<const SPLITS: bool>(kernel: Kernel<Int8<SPLITS>>) -> Self {
-        let product: Box<Product> =
-            Box::new(move |x, parts, out| kernel.exact_product(x, parts, out));
+        let product: Box<Multiply> = Box::new(move |product| kernel.exact_product(product));
         Self { name: "int8", takes: Takes::Rotated, product, attention: None }
     }
 
     pub(super) fn portable() -> Self {
-        Self::new("f32", Takes::All, float::kernel())
+        Self::general("f32", Takes::All, float::kernel())
     }
 
     /// Returns `x Wᵀ` for one weight.
     pub(super) fn multiply(&self, x: &[f32], weight: &PackedMatrix) -> Vec<f32> {
+        self.multiply_with_cache(x, weight, l2_bytes())
+    }
+
+    pub(super) fn multiply_with_cache(
+        &self,
+        x: &[f32],
+        weight: &PackedMatrix,
+        cache_bytes: usize,
+    ) -> Vec<f32> {
         let [d_out, d_in] = weight.shape();
         let mut output = vec![0.0; x.len() / d_in * d_out];
         let mut tokens: Vec<_> = output.chunks_mut(d_out).collect();
-        (self.product)(x, std::slice::from_ref(weight), &mut tokens);
+        let parts = std::slice::from_ref(weight);
+        (self.product)(Product { x, parts, output: &mut tokens, cache_bytes });
         output
     }
 
@@ -207,12 +216,14 @@ pub(in super::super) fn linear(x: &[f32], parts: &[PackedMatrix], output: &mut [
         let columns = first..first + width(parts);
         let mut tokens: Vec<_> =
             output.chunks_mut(d_out).map(|token| &mut token[columns.clone()]).collect();
-        (KERNELS[kernel(&parts[0])].product)(x, parts, &mut tokens);
+        let product = Product { x, parts, output: &mut tokens, cache_bytes: l2_bytes() };
+        (KERNELS[kernel(&parts[0])].product)(product);
         first = columns.end;
     }
 }
 
-/// As [`super::super::attention::attend`] without a mask, in 16 bits if that is faster here.
+/// As [`super::super::attention::attend`] without a mask, a block of keys at a time, and in 16
+/// bits if that is faster here.
 pub(in super::super) fn attend(qkv: [Rows; 3], heads: [usize; 3], output: &mut [f32]) {
     match KERNELS.iter().find_map(|kernel| kernel.attention.as_ref()) {
         Some(attention) if heads[2] <= DEPTH => attention(qkv, heads, output),

@@ -209,10 +209,27 @@ fn parts_of_different_types_stand_side_by_side_with_any_number_of_threads() {
 }
 
 #[test]
-fn attention_in_16_bits_is_near_that_in_f32() {
+fn the_size_of_the_cache_changes_no_bit() {
+    // One block or two, and tasks of 96 rows or more. A large channel differs from panel to panel.
+    let mut x = gaussian(4, 230 * 256);
+    x.chunks_mut(256).enumerate().for_each(|(token, values)| values[token / 50] *= 300.0);
+    let pool = rayon::ThreadPoolBuilder::new().num_threads(1).build().expect("a pool");
+    for weight in [random(&Q4K, [512, 256]), random_int8([512, 256])] {
+        for kernel in kernels_for(&weight) {
+            let [small, large] = [0, 64 << 20]
+                .map(|bytes| pool.install(|| kernel.multiply_with_cache(&x, &weight, bytes)));
+            assert!(small == large, "{}, {weight:?}", kernel.name);
+        }
+    }
+}
+
+#[test]
+fn attention_in_blocks_is_near_that_of_all_keys_at_once() {
     // One key; less than a panel; several blocks of keys, with sharp and with flat shares.
     let cases = [(3, 1, [1, 1, 5], 1.0), (37, 21, [4, 2, 16], 1.0), (40, 555, [2, 2, 128], 2.0)];
-    for (queries, keys, heads, gain) in cases.into_iter().chain([(33, 300, [1, 1, 256], 0.1)]) {
+    // The widest head; several tasks of queries.
+    let larger = [(33, 300, [1, 1, 256], 0.1), (530, 260, [2, 1, 8], 1.0)];
+    for (queries, keys, heads, gain) in cases.into_iter().chain(larger) {
         let stride = heads[0] * heads[2] + 3;
         let all = [(1, queries), (2, keys), (3, keys)].map(|(seed, count)| {
             (gaussian(seed, count * stride).iter().map(|x| x * gain).collect::<Vec<_>>(), count)
@@ -225,7 +242,12 @@ fn attention_in_16_bits_is_near_that_in_f32() {
             let mut got = vec![f32::NAN; expected.len()];
             attention(qkv, heads, &mut got);
             let error = distance(&got, &expected);
-            assert!(error < 3.0 * bound(&kernel), "{}, {keys} keys: {error}", kernel.name);
+            // In F32, the five digits of the exponential are the limit.
+            assert!(
+                error < (3.0 * bound(&kernel)).max(1e-5),
+                "{}, {keys} keys: {error}",
+                kernel.name
+            );
         }
     }
 }
