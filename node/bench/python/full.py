@@ -1,4 +1,4 @@
-"""Compares a model of the real widths with diffusers, stable-diffusion.cpp and oneDNN, on the CPU.
+"""Compares a model of the real widths with diffusers, stable-diffusion.cpp, MKL and oneDNN.
 
 `make bench-engine ONLY=full` prints the speed and memory at full size, from one run. It needs the
 packages in node/diffusion/toy/requirements.txt, and unmodified stable-diffusion.cpp with
@@ -40,6 +40,10 @@ TIMED_PROMPT, CAPTION_TOKENS = "a cat", 32
 THREADS = len(os.sched_getaffinity(0))
 ATELIER, DIFFUSERS, SDCPP = "Atelier", "diffusers", "stable-diffusion.cpp"
 GGUF_WEIGHTS = ("Q8_0", "Q4_K_M")
+# The memory layouts that diffusers' VAE tries; the faster one counts.
+LAYOUTS = (torch.contiguous_format, torch.channels_last)
+# The size that people use. A step takes minutes, so only Atelier's Q4_K_M is timed at it.
+LARGE_EDGE = 1024
 
 # What one engine measured at one size; `examples/stages.rs` has the fields.
 Result = dict[str, Any]
@@ -137,11 +141,16 @@ def time_diffusers(
     vae = AutoencoderKL.from_pretrained(model / "vae", torch_dtype=dtype)
     caption = torch.randn(CAPTION_TOKENS, transformer.config.cap_feat_dim, dtype=dtype)
 
+    def decode_seconds(latents: torch.Tensor, layout: torch.memory_format, runs: int) -> float:
+        vae.to(memory_format=layout)
+        latents = latents.unsqueeze(0).contiguous(memory_format=layout)
+        return onednn.best_seconds(lambda: vae.decode(latents), runs)
+
     def run(edge: int, runs: int) -> Result:
         latents = torch.randn(transformer.config.in_channels, edge // 8, edge // 8, dtype=dtype)
         return {
             "step": onednn.best_seconds(lambda: step(transformer, latents, caption), runs),
-            "decode": onednn.best_seconds(lambda: vae.decode(latents.unsqueeze(0)), runs),
+            "decode": min(decode_seconds(latents, layout, runs) for layout in LAYOUTS),
         }
 
     # The warm-up. The weights are mapped, and read from the disk at their first use.
@@ -159,17 +168,19 @@ def time_sdcpp(model: Path, attentions: list[str], edges: list[int], runs: int) 
 
 def print_speed(made: Checkpoints, attentions: list[str], edges: list[int], runs: int) -> None:
     rows: Rows = {}
+    all_edges = edges if made.layers or LARGE_EDGE in edges else [*edges, LARGE_EDGE]
     for weights in GGUF_WEIGHTS:
         with made.open(weights.lower()) as model:
             # This precision leaves a quantised file as it is.
-            rows[ATELIER, weights] = made.atelier(model, "bf16", TIMED_PROMPT, edges, runs)
+            own_edges = all_edges if weights == "Q4_K_M" else edges
+            rows[ATELIER, weights] = made.atelier(model, "bf16", TIMED_PROMPT, own_edges, runs)
             if attentions:
                 rows[SDCPP, weights] = time_sdcpp(model, attentions, edges, runs)
     with made.open("plain") as model:
         config = json.loads((model / "transformer/config.json").read_text())
         for weights in ("INT8", "BF16"):
             rows[ATELIER, weights] = made.atelier(model, weights.lower(), TIMED_PROMPT, edges, runs)
-        rates = [onednn.rates(config, (edge // 16) ** 2 + CAPTION_TOKENS) for edge in edges]
+        rates = [onednn.rates(config, (edge // 16) ** 2 + CAPTION_TOKENS) for edge in all_edges]
         dtype = torch.bfloat16 if "BF16" in rates[0] else torch.float32
         dtypes = (dtype if made.layers else torch.bfloat16, dtype)
         rows[DIFFUSERS, "BF16"] = time_diffusers(model, dtypes, edges, runs)
@@ -177,14 +188,15 @@ def print_speed(made: Checkpoints, attentions: list[str], edges: list[int], runs
     versions = "; ".join(f"{name} {importlib.metadata.version(name)}" for name in packages)
     print(f"\n{rows[ATELIER, 'BF16'][0]['class']}; {versions}; diffusers in {dtype}")
     print(f"{THREADS} threads; the best of {runs} after a small warm-up\n")
-    for edge, rate in zip(edges, rates, strict=True):
+    for edge, rate in zip(all_edges, rates, strict=True):
         known = [f"{k} {rate[k] / 1e9:.0f}" if k in rate else f"{k} slow" for k in onednn.KINDS]
-        print(f"oneDNN at {edge}, in Gop/s: {', '.join(known)}")
+        print(f"The libraries at {edge}, in Gop/s: {', '.join(known)}")
     print(f"\n| Size | Engine | Weights | Step | Over diffusers | Over {SDCPP} ", end="")
-    print(f"| Of oneDNN | Decode | Peak memory |\n{'|---' * 9}|")
-    for at, (edge, rate) in enumerate(zip(edges, rates, strict=True)):
+    print(f"| Of the faster library | Decode | Ready | Peak memory |\n{'|---' * 10}|")
+    for at, (edge, rate) in enumerate(zip(all_edges, rates, strict=True)):
         operations = onednn.step_operations(config, (edge // 16) ** 2, CAPTION_TOKENS)
-        print_rows({key: results[at] for key, results in rows.items()}, edge, operations, rate)
+        timed = {key: results[at] for key, results in rows.items() if at < len(results)}
+        print_rows(timed, edge, operations, rate)
 
 
 def print_rows(
@@ -196,7 +208,7 @@ def print_rows(
 
     for engine, weights in sorted(results, key=order):
         own = results[engine, weights]
-        peers = [results[DIFFUSERS, "BF16"], results.get((SDCPP, weights))]
+        peers = [results.get((DIFFUSERS, "BF16")), results.get((SDCPP, weights))]
         # Only quantised weights are held against INT8.
         kinds = [kind for kind in rate if weights != "BF16" or not kind.startswith("INT8")]
         kind = max(kinds, key=rate.__getitem__)
@@ -208,6 +220,7 @@ def print_rows(
             *(f"{own['step'] / peer['step']:.2f}" if peer else "" for peer in peers),
             f"{100 * operations / own['step'] / rate[kind]:.0f} % of {kind.split()[0]}",
             f"{own['decode']:.1f} s",
+            f"{own['ready']:.0f} s" if "ready" in own else "",
             f"{own['peak_bytes'] / 1e9:.1f} GB" if "peak_bytes" in own else "",
         ]
         print(f"| {' | '.join(cells)} |")

@@ -1,4 +1,4 @@
-"""The yardstick for the CPU engine: oneDNN's rate on the transformer's own matrix products."""
+"""The yardstick for the CPU engine: the rate of PyTorch's libraries on the same products."""
 
 import math
 import time
@@ -32,6 +32,12 @@ def _float(dtype: torch.dtype) -> Prepare:
     return prepare
 
 
+def _onednn_float(x: torch.Tensor, weight: torch.Tensor) -> Callable[[], object]:
+    """PyTorch's own F32 product is MKL's, which may be the slower one on AMD's processors."""
+    packed = torch.ops.mkldnn._reorder_linear_weight(weight, len(x))
+    return lambda: torch.ops.mkldnn._linear_pointwise(x, packed, None, "none", [], "")
+
+
 def _int_mm(x: torch.Tensor, weight: torch.Tensor) -> Callable[[], object]:
     x, weight = (20 * x).to(torch.int8), (20 * weight).to(torch.int8)
     return lambda: torch._int_mm(x, weight.T)
@@ -48,7 +54,8 @@ def _quantized_linear(x: torch.Tensor, weight: torch.Tensor) -> Callable[[], obj
 
 
 KINDS: dict[str, Prepare] = {
-    "F32": _float(torch.float32),
+    "F32 (MKL)": _float(torch.float32),
+    "F32 (oneDNN)": _onednn_float,
     "BF16": _float(torch.bfloat16),
     "INT8 (_int_mm)": _int_mm,
     "INT8 (qlinear)": _quantized_linear,
@@ -62,7 +69,7 @@ def _seconds(prepare: Prepare, tokens: int, shape: tuple[int, int]) -> float:
 
 
 def has_fast_path(kind: str) -> bool:
-    own, plain = (_seconds(KINDS[name], 256, (2048, 2048)) for name in (kind, "F32"))
+    own, plain = (_seconds(KINDS[name], 256, (2048, 2048)) for name in (kind, "F32 (MKL)"))
     return own < SLOW * plain
 
 

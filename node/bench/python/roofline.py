@@ -1,4 +1,4 @@
-"""Estimates a 1024×1024 step on six GPUs, in BF16 and in INT8: `make bench-engine ONLY=estimate`.
+"""Estimates a 1024×1024 step on five GPUs, in BF16 and in INT8: `make bench-engine ONLY=estimate`.
 
 Nothing is measured. The script counts the operations and bytes of the transformer's blocks, and
 divides them by a share of each GPU's published peak rates.
@@ -36,7 +36,6 @@ GPUS = [
     Gpu("RTX 5090", 209.5, 838, 1792),
     Gpu("A10G", 70, 140, 600),
     Gpu("L4", 121, 242.5, 300),
-    Gpu("H100 SXM", 989.4, 1978.9, 3350),
 ]
 
 
@@ -133,8 +132,8 @@ These are estimates. In brackets: products + attention + row kernels + the rest.
 - "Uneven" lets products reach {UNEVEN_SHARES["BF16"]:.0%} in BF16 and only \
 {UNEVEN_SHARES["INT8"]:.0%} in INT8.
 - Every kernel reads and writes each value once, and no cache helps. The rotation costs no time.
-- GPUs run at their rated clock. A GeForce usually runs faster, and the power limit slows an L4 or
-  an H100, so the ratios are more reliable than the times.
+- GPUs run at their rated clock. A GeForce usually runs faster, and the power limit slows an L4,
+  so the ratios are more reliable than the times.
 
 Peak rates, as commonly quoted; they were not checked against NVIDIA's own documents:
 """)

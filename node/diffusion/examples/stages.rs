@@ -4,6 +4,7 @@
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;
+use std::time::Instant;
 
 use anyhow::{Context, Result};
 use atelier_diffusion::{
@@ -11,6 +12,10 @@ use atelier_diffusion::{
 };
 use clap::Parser;
 use serde_json::json;
+
+/// The engine's allocator, which decides how often a kernel meets new pages.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 const WARM_UP_EDGE: u32 = 64;
 
@@ -40,7 +45,9 @@ fn main() -> Result<()> {
     let settings = LoadSettings { backend: BackendChoice::Cpu, ..LoadSettings::default() };
     let (source, watch) =
         (ModelSource::of_directory(&model)?, &mut Watch { progress: &mut |_| {}, bytes: None });
+    let begun = Instant::now();
     let model = AnyPipeline::load_in(&settings, precision, &source, watch)?;
+    let ready = begun.elapsed();
     let once = |edge: u32| -> Result<_> {
         // The only step goes from sigma 1 to 0, so it adds exactly the transformer's output.
         let mut run = model.begin(&Request { steps: 1, ..Request::new(&prompt, edge, edge) })?;
@@ -55,6 +62,7 @@ fn main() -> Result<()> {
         let times = || all.iter().map(|(times, ..)| times);
         let line = json!({
             "class": model.class(),
+            "ready": ready.as_secs_f64(),
             "step": times().map(|times| times.denoise).min().map(|time| time.as_secs_f64()),
             "decode": times().map(|times| times.decode).min().map(|time| time.as_secs_f64()),
             "peak_bytes": peak_bytes()?,
