@@ -1,7 +1,7 @@
 """The engine on a card beside diffusers' ZImagePipeline, in one run: `make bench-engine` where there is a driver.
 
 Each contender is a process of its own, with the card to itself. Ours is the example `draw`; PyTorch is this file with
-`--torch`. Prints a table and, for a model of full size, puts it into docs/gpu.md. Ends with 1 where pictures of one seed differ.
+`--torch`. Prints a table. Ends with 1 where pictures of one seed differ.
 """
 
 import argparse
@@ -16,7 +16,6 @@ import tempfile
 import time
 from pathlib import Path
 
-RECORD = Path(__file__).parents[3] / "docs" / "gpu.md"
 PROMPT = "a cat on a blue background"
 STAGES = ("encode", "denoise", "decode", "whole")
 WARM_UP = 3
@@ -34,7 +33,7 @@ def main():
     parser.add_argument("--draw", help="the built example")
     parser.add_argument("--edges", type=int, nargs="+", default=[1024, 512, 2048], help="starts and digests are of the first")
     parser.add_argument("--pictures", type=int, default=100, help="of the first edge; of the others, and by others, a tenth")
-    parser.add_argument("--json", action="store_true", help="print the result as JSON, and leave docs/gpu.md alone")
+    parser.add_argument("--json", action="store_true", help="print the result as JSON")
     parser.add_argument("--torch", choices=["eager", "compiled"], help="be that contender")
     parser.add_argument("--torch-device", default="cuda", help="cpu, to try this file without a card")
     arguments = parser.parse_args()
@@ -47,9 +46,6 @@ def main():
     if arguments.json:
         return print(json.dumps({"text": text, "digests": len(digests), "ratio": ratio, "int8": speed_up, "crashes": len(CRASHES)}))
     print(text)
-    if json.loads((arguments.model / "transformer/config.json").read_text())["dim"] == 3840:
-        before, heading, _ = RECORD.read_text().partition("## Record\n")
-        RECORD.write_text(f"{before}{heading}\n{text}\n")
     sys.exit(len(digests) != 1)
 
 
