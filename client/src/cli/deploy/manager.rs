@@ -103,7 +103,7 @@ impl Managed {
         let name = self.program.name;
         if matches!(self.process(), Process::Running { .. }) {
             note(&format!(
-                "stopping {name}, which hands over its jobs; this takes up to two minutes"
+                "stopping {name}, which hands over its jobs; this can take several minutes"
             ));
         }
         match self.supervisor_file {
