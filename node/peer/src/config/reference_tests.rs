@@ -2,7 +2,7 @@
 
 use super::Config;
 use super::fields;
-use atelier_state::settings::{self, SettingValue, WEIGHT_PREFIX};
+use atelier_state::settings::{self, KEEP_PREFIX, SettingValue, WEIGHT_PREFIX};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration-reference.md");
 
@@ -41,9 +41,11 @@ fn node_keys() -> String {
 }
 
 fn cluster_settings() -> String {
-    let weight = settings::field(&format!("{WEIGHT_PREFIX}tenant")).expect("tenants have weights");
+    let prefixes =
+        [WEIGHT_PREFIX, KEEP_PREFIX, "limits.jobs_per_minute.", "limits.images_per_day."];
+    let of_a_name = |prefix| *settings::field(&format!("{prefix}name")).expect("a known prefix");
     let mut fields = Vec::from_iter(settings::fields().copied());
-    fields.push(*weight);
+    fields.extend(prefixes.map(of_a_name));
     fields.extend(settings::list_fields().copied());
     fields.sort_by_key(|field| field.key);
     let mut text = format!("\n## Cluster settings\n\n{TABLE}");
