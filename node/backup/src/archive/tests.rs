@@ -31,8 +31,12 @@ fn world() -> World {
 }
 
 fn world_at(bucket: Arc<Bucket>, cluster: &str, id: u64) -> World {
+    world_of(bucket, cluster, id, false)
+}
+
+fn world_of(bucket: Arc<Bucket>, cluster: &str, id: u64, is_upgraded: bool) -> World {
     let node = crate::tests::world_in(Arc::new(tempfile::tempdir().expect("a directory")));
-    node.identify(id, false);
+    node.identify(id, is_upgraded);
     node.raise(atelier_state::features::KEPT_BY_INDEX);
     let (log, committer) = (node.log.clone(), node.log);
     let artifacts =

@@ -3,13 +3,18 @@
 //! Several jobs may share an index object, which names the files of the first. It is then pointed at
 //! another job's copy.
 
-use super::{OldIndex, all_image_entries, index, short_hash};
+use super::{OldIndex, PAGE_NAMES, all_image_entries, index, short_hash};
 use crate::archive::tenant_segment;
-use atelier_ports::blobs::BlobError;
+use atelier_ports::blobs::{BlobError, BlobFault};
+use atelier_ports::lineage::{base_of, generation_of};
 use atelier_state::erasure::Scope;
 use atelier_state::{Digest, JobId, State};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+
+const RUNS: &str = "index/runs/";
+const UNOWNED: &str = "this result names no cluster, and another cluster uses the bucket; if it is \
+                       this one's, erase it with --job, or else give this cluster its own storage.url";
 
 /// An archived job, as its index objects and its folder.
 struct OldResult {
@@ -20,11 +25,22 @@ struct OldResult {
 
 impl OldIndex {
     /// Deletes this cluster's results in a scope. An interrupted call can be repeated.
+    ///
+    /// # Errors
+    /// Besides the storage's: a tenant has a result that may be another cluster's. Nothing is deleted.
     pub async fn erase(&self, state: &State, scope: &Scope) -> Result<(), BlobError> {
         let tenant = &*scope.tenant;
         let results = self.results_in(state, scope).await?;
         if results.is_empty() {
             return Ok(());
+        }
+        // Only a run names a result's cluster. A job that the caller has named needs no such proof.
+        if scope.job.is_none()
+            && let Some(unowned) = results.iter().find(|it| !it.entry.starts_with(RUNS))
+            && self.has_another_cluster(state).await?
+        {
+            let object = format!("{}/{}", self.bucket.location(), unowned.folder);
+            return Err(BlobError { object, cause: BlobFault::Other, detail: UNOWNED.to_owned() });
         }
 
         let erased = BTreeSet::from_iter(results.iter().map(|it| it.folder.as_str()));
@@ -70,6 +86,27 @@ impl OldIndex {
             }
         }
         Ok(results)
+    }
+
+    /// Whether the bucket's backups or indexes show a cluster that is not this one or its ancestor.
+    async fn has_another_cluster(&self, state: &State) -> Result<bool, BlobError> {
+        let runs = self.bucket.list_page("index/runs", "", PAGE_NAMES).await?;
+        if runs.iter().any(|run| self.rank(state, run, None).is_none()) {
+            return Ok(true);
+        }
+
+        // Any cluster has the id 0 until its upgrade, and a restore may have changed the id.
+        let mut own = Vec::from([0, state.cluster().id].map(|id| format!("cluster-{id:016x}")));
+        let mut folders = self.bucket.folders("index").await?;
+        for lineage in self.bucket.folders("backups").await? {
+            if base_of(&lineage) != base_of(&self.cluster) {
+                return Ok(true);
+            }
+            let is_ancestor = generation_of(&lineage) < generation_of(&self.cluster);
+            let found = self.bucket.folders(&format!("backups/{lineage}")).await?;
+            if is_ancestor { own.extend(found) } else { folders.extend(found) }
+        }
+        Ok(folders.iter().any(|folder| folder.starts_with("cluster-") && !own.contains(folder)))
     }
 
     /// Returns the images that a folder's `job.json` names, each with an index object for it.
@@ -119,7 +156,7 @@ impl OldIndex {
         entry: &str,
         erased: &BTreeSet<&str>,
     ) -> Result<(), BlobError> {
-        if entry.starts_with("index/runs/") {
+        if entry.starts_with(RUNS) {
             self.bucket.delete(entry).await?;
         }
         let other = match self.bucket.list(&format!("index/runs/{job}")).await?.first() {

@@ -91,3 +91,31 @@ async fn another_cluster_in_the_bucket_keeps_its_results() {
     assert!(second.archiver.erase_due().await);
     assert_eq!(first.names().await, before);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_result_that_names_no_cluster_goes_only_from_an_unshared_bucket_or_by_its_id() {
+    let run = format!("index/runs/{}/0-0000000000000008-0-name-lineage-tenant", JobId(2));
+    let cases = [
+        ("backups/test/cluster-0000000000000008/week/done", None, false),
+        ("backups/test@1-00000001/cluster-0000000000000007/week/done", None, false),
+        ("backups/test@1-00000002/cluster-0000000000000008/week/done", None, true),
+        ("backups/other/week/done", None, true),
+        ("index/cluster-0000000000000008/all/job", None, true),
+        (run.as_str(), None, true),
+        ("backups/other/week/done", Some(1), false),
+    ];
+    for (neighbour, job, stays) in cases {
+        let world = world_of(Arc::new(Bucket::new()), "test@1-00000001", 7, true);
+        let record = format!("results/shop/{}/job.json", JobId(1));
+        let entry = Bytes::from(serde_json::json!({ "object": record }).to_string());
+        let index = ["index", "index/tenants/shop"].map(|it| format!("{it}/jobs/{}", JobId(1)));
+        for name in [&index[0], &index[1], &record, neighbour] {
+            world.bucket.put(name, entry.clone()).await.expect("it responds");
+        }
+
+        world.begin_erasure("shop", job, 1);
+        let is_complete = world.archiver.erase_due().await;
+        let is_stored = world.names().await.contains(&record);
+        assert_eq!((is_stored, is_complete), (stays, !stays), "{neighbour}, {job:?}");
+    }
+}
