@@ -215,7 +215,10 @@ fn the_size_of_the_cache_changes_no_bit() {
     x.chunks_mut(256).enumerate().for_each(|(token, values)| values[token / 50] *= 300.0);
     let pool = rayon::ThreadPoolBuilder::new().num_threads(1).build().expect("a pool");
     for weight in [random(&Q4K, [512, 256]), random_int8([512, 256])] {
-        for kernel in kernels_for(&weight) {
+        // The models of instructions would take minutes, and tasks are cut alike for all.
+        let real = Isa::ALL.into_iter().flat_map(candidates);
+        let real = real.chain([Candidate::portable(), Candidate::exact(int8::portable())]);
+        for kernel in real.filter(|kernel| kernel.takes.includes(&weight)) {
             let [small, large] = [0, 64 << 20]
                 .map(|bytes| pool.install(|| kernel.multiply_with_cache(&x, &weight, bytes)));
             assert!(small == large, "{}, {weight:?}", kernel.name);
