@@ -1,8 +1,11 @@
 //! Requests about model versions, rollouts and LoRAs. Those that send files are in `upload`.
 
+use std::time::Duration;
+
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::models_client::ModelsClient;
 use atelier_proto::line::Line;
+use tokio::time::{Instant, sleep};
 
 use crate::budget::Kind;
 use crate::client::Client;
@@ -13,6 +16,11 @@ use crate::types::{Author, LoraEntry, Models, RolloutRequest};
 
 /// The feature level from which a cluster has the model registry.
 pub const MODEL_REGISTRY_LEVEL: u32 = 8;
+/// The level of a cluster whose first leader has not raised it yet.
+const NEW_CLUSTER_LEVEL: u32 = 1;
+/// As long as a new cluster's nodes wait for the level before they report ready.
+const FIRST_RAISE_WAIT: Duration = Duration::from_secs(15);
+const FIRST_RAISE_POLL: Duration = Duration::from_millis(100);
 const VERSION_NAME_BYTES_MAX: usize = 64;
 const LORA_NAME_BYTES_MAX: usize = 128;
 
@@ -34,11 +42,19 @@ impl Client {
         self.call(Kind::Read, &MODELS, ModelsClient::get_models, request).await.map(convert::models)
     }
 
+    /// Returns the cluster's feature level. A new cluster is given time to raise it.
     pub(crate) async fn feature_level(&self) -> Result<u32, Error> {
-        let send = async |rpc: &mut ModelsClient<Line>, request| {
-            rpc.get_models(crate::client::without_workers(request)).await
-        };
-        Ok(self.call(Kind::Read, &MODELS, send, wire::GetModelsRequest {}).await?.features)
+        let deadline = Instant::now() + FIRST_RAISE_WAIT;
+        loop {
+            let send = async |rpc: &mut ModelsClient<Line>, request| {
+                rpc.get_models(crate::client::without_workers(request)).await
+            };
+            let models = self.call(Kind::Read, &MODELS, send, wire::GetModelsRequest {}).await?;
+            if models.features != NEW_CLUSTER_LEVEL || Instant::now() >= deadline {
+                return Ok(models.features);
+            }
+            sleep(FIRST_RAISE_POLL).await;
+        }
     }
 
     /// Names and pins the version that the nodes have loaded, without a copy or a restart.

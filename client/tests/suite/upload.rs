@@ -19,6 +19,8 @@ struct Store {
     /// The piece that is refused once, and how.
     refusal: Option<(u32, Status)>,
     first_piece_requests: u32,
+    /// Replies that still report the level of a new cluster.
+    replies_at_level_1: u32,
     added: Option<wire::Blob>,
 }
 
@@ -40,7 +42,10 @@ macro_rules! serve {
                 &self,
                 _: Request<wire::GetModelsRequest>,
             ) -> Reply<wire::ModelsReply> {
-                Ok(Response::new(wire::ModelsReply { features: 8, ..Default::default() }))
+                let mut store = lock(&self.0);
+                let features = if store.replies_at_level_1 > 0 { 1 } else { 8 };
+                store.replies_at_level_1 = store.replies_at_level_1.saturating_sub(1);
+                Ok(Response::new(wire::ModelsReply { features, ..Default::default() }))
             }
 
             async fn begin_upload(
@@ -97,15 +102,20 @@ fn content() -> Vec<u8> {
     [vec![1; PIECE_BYTES as usize], vec![2; 9]].concat()
 }
 
-/// Adds a LoRA, on a spawned task. `on_sending` gets its file whenever sending has progressed.
-async fn add(refusal: Option<Status>, on_sending: fn(&Path)) -> (Node, Result<(), UploadError>) {
-    let node = Node::default();
-    lock(&node.0).refusal = refusal.map(|status| (1, status));
+async fn client_of(node: &Node) -> Client {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = Client::connect([listener.local_addr().unwrap().to_string()], Options::default());
     let service = ModelsServer::new(node.clone()).max_decoding_message_size(usize::MAX);
     let server = tonic::transport::Server::builder().add_service(service);
     tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
+    client.unwrap()
+}
+
+/// Adds a LoRA, on a spawned task. `on_sending` gets its file whenever sending has progressed.
+async fn add(refusal: Option<Status>, on_sending: fn(&Path)) -> (Node, Result<(), UploadError>) {
+    let node = Node::default();
+    lock(&node.0).refusal = refusal.map(|status| (1, status));
+    let client = client_of(&node).await;
 
     let adding = tokio::spawn(async move {
         let folder = tempfile::tempdir().unwrap();
@@ -116,9 +126,17 @@ async fn add(refusal: Option<Status>, on_sending: fn(&Path)) -> (Node, Result<()
                 on_sending(&file);
             }
         };
-        client.unwrap().add_lora("ink", &file, None, &Author::default(), on_progress).await
+        client.add_lora("ink", &file, None, &Author::default(), on_progress).await
     });
     (node, adding.await.unwrap().map(drop))
+}
+
+#[tokio::test]
+async fn a_new_cluster_is_judged_by_the_level_that_it_raises_itself_to() {
+    let node = Node::default();
+    lock(&node.0).replies_at_level_1 = 3;
+    let error = client_of(&node).await.controlnets().await.unwrap_err().to_string();
+    assert!(error.contains("the cluster is at level 8"), "{error}");
 }
 
 #[tokio::test]
