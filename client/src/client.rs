@@ -158,7 +158,10 @@ impl Client {
             match self.status_without_workers().await {
                 // The key may not read the status; the node then checks the level.
                 Err(error) if error.denial().is_some() => {}
-                status => check_level("keeping results needs", ARCHIVE_LEVEL, status?.features)?,
+                status => {
+                    let level = self.settled_level(status?.features).await?;
+                    check_level("keeping results needs", ARCHIVE_LEVEL, level)?;
+                }
             }
             self.shared.has_archive.store(true, Ordering::Relaxed);
         }
@@ -198,7 +201,7 @@ impl Client {
             match self.status_without_workers().await {
                 // A node that checks API keys is newer than the registry.
                 Err(error) if error.denial().is_some() => {}
-                status => models::check_level(status?.features)?,
+                status => models::check_level(self.settled_level(status?.features).await?)?,
             }
             self.shared.has_registry.store(true, Ordering::Relaxed);
         }

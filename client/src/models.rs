@@ -57,6 +57,11 @@ impl Client {
         }
     }
 
+    /// Returns a level that a node has reported, or the one that replaces a new cluster's.
+    pub(crate) async fn settled_level(&self, reported: u32) -> Result<u32, Error> {
+        if reported == NEW_CLUSTER_LEVEL { self.feature_level().await } else { Ok(reported) }
+    }
+
     /// Names and pins the version that the nodes have loaded, without a copy or a restart.
     ///
     /// # Errors

@@ -104,7 +104,7 @@ impl Client {
     ) -> Result<Models, UploadError> {
         check_version_name(name)?;
         let models = self.models().await?;
-        check_level(models.features)?;
+        check_level(self.settled_level(models.features).await?)?;
         let namesake = models.versions.iter().find(|version| version.name == name);
 
         let mut local = Vec::new();
@@ -157,7 +157,7 @@ impl Client {
         if let Some(config) = config {
             local.push(LocalFile::open(config).await?);
         }
-        check_level(self.models().await?.features)?;
+        check_level(self.feature_level().await?)?;
         let hashed = hash_all(local, &mut on_progress).await?;
         let [weights, config] = [0, 1].map(|at| hashed.get(at).map(|file| file.blob()));
         let request = wire::AddLoraRequest {

@@ -140,6 +140,18 @@ async fn a_new_cluster_is_judged_by_the_level_that_it_raises_itself_to() {
 }
 
 #[tokio::test]
+async fn an_upload_waits_for_a_new_cluster_to_raise_its_level() {
+    let (node, folder) = (Node::default(), tempfile::tempdir().unwrap());
+    lock(&node.0).replies_at_level_1 = 3;
+    let file = folder.path().join("ink.safetensors");
+    std::fs::write(&file, content()).unwrap();
+
+    let client = client_of(&node).await;
+    client.add_lora("ink", &file, None, &Author::default(), |_| ()).await.unwrap();
+    assert!(lock(&node.0).added.is_some());
+}
+
+#[tokio::test]
 async fn an_interrupted_upload_resumes_with_the_missing_pieces() {
     for refusal in [Status::unavailable("stopping"), Status::not_found("not begun")] {
         let (node, added) = add(Some(refusal), |_| ()).await;
