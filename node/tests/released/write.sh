@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
 # Writes a small data directory, a backup directory, a bucket and the responses that they must give, with a released build:
 #   write.sh ATELIERD ATELIER OUT.tar.gz
-# Run it once for each release. An archive that is committed is never written again.
+# It needs `.ci/setup comfyui`. Run it once for each release. An archive that is committed is never written again.
 set -euo pipefail
 daemon=$(realpath "$1") cli=$(realpath "$2") archive=$(realpath "$3")
-model=$(realpath "$(dirname "$0")/../../diffusion/toy/model")
+checkout=$(realpath "$(dirname "$0")/../../..")
 api=http://127.0.0.1:28860/api/v1
 work=$(mktemp -d)
 cd "$work"
-mkdir backups bucket
+mkdir -p backups bucket comfyui/{input,custom_nodes}
 # The data directory links to the model's files, and must not name the checkout.
-cp -r "$model" model
+cp -r "$checkout/node/diffusion/toy/model" model
 # The audit log would name the user.
 unset USER
 export ATELIER_CLUSTER_TOKEN=the-token-of-a-released-cluster-1
@@ -28,12 +28,21 @@ submit() {
   echo "{\"key\": \"$1\", \"tenant\": \"$2\", \"body\": $body}" >"expected/$1.request"
   curl -fsS "$api/jobs" -H "Idempotency-Key: $1" -H "X-Tenant: $2" --json "$body" | field id | tee "expected/$1.id"
 }
+# Submits a workflow that saves an image of a color, and prints the job's id.
+run_workflow() {
+  local image="{\"width\": 64, \"height\": 64, \"batch_size\": 1, \"color\": $1}"
+  curl -fsS "$api/workflows" --json @- <<END | field id
+{"pool": "comfy", "wait": $2, "workflow": {
+  "1": {"class_type": "EmptyImage", "inputs": $image},
+  "2": {"class_type": "SaveImage", "inputs": {"images": ["1", 0], "filename_prefix": "plain"}}}}
+END
+}
 
 mkdir expected
 curl -fs --retry 60 --retry-all-errors --retry-delay 1 "${api%/api/v1}/readyz" >/dev/null
 sleep 3 # The feature level rises after the start.
 # The longest retention, ten years.
-atelier config set jobs.attempts_max=5 retention.age_s=315360000
+atelier config set jobs.attempts_max=5 retention.age_s=315360000 webhooks.allow=http://127.0.0.1:1/
 cat=$(submit cat default '"prompt": "a cat on a blue background", "wait": true')
 submit pair studio '"prompt": "蓝色背景上的猫", "count": 2, "priority": 8, "wait": true' >/dev/null
 "$cli" key create shop --role generate >expected/shop.key
@@ -74,6 +83,21 @@ curl -fsS "$api/jobs/$kept/images/0" >expected/kept.image
 echo "$kept" >expected/kept.id
 atelier job purge "$kept" --yes
 rm "data/artifacts/$(curl -fsS "$api/jobs/$kept" | grep -o '[0-9a-f]\{64\}' | head -1)"
+# A file in place of the tenant's folder makes archiving fail, so this star stays as without a bucket.
+obstacle=$(echo bucket/results/cluster-*)/gallery
+touch "$obstacle"
+submit star gallery '"prompt": "a fox", "keep": true, "wait": true' >/dev/null
+# Nothing listens on that port.
+submit webhook default '"prompt": "a bear", "webhook": "http://127.0.0.1:1/", "wait": true' >/dev/null
+"$cli" webhook secret --tenant default >expected/webhook.secret
+PYTHONPATH="$checkout/node/testing/comfyui" "$checkout/target/tmp/python/comfyui/bin/python3" -B -m standin \
+  --port 28864 --base-directory comfyui &
+atelier pool add comfy --protocol comfyui
+"$cli" worker token rented --pool comfy >expected/worker.token
+"$daemon" worker --token-file expected/worker.token --data pool-worker --log warn --http 127.0.0.1:28865 \
+  --upstream http://127.0.0.1:28864 --protocol comfyui --serves comfy &
+workflow=$(run_workflow 255 true | tee expected/workflow.id)
+curl -fsS "$api/jobs/$workflow/images/0" >expected/workflow.image
 # What came before is in the snapshot, and what follows is in the log.
 atelier cluster snapshot
 input=$(curl -fsS "$api/jobs/$cat/images/0" | curl -fsS "$api/artifacts" --data-binary @- | field digest)
@@ -81,14 +105,11 @@ submit edit studio "\"prompt\": \"a dog\", \"image\": \"$input\", \"strength\": 
 atelier queue pause
 curl -fsS -X DELETE "$api/jobs/$(submit cancelled default '"prompt": "a bird"')" >/dev/null
 submit queued default "\"prompt\": \"a fish\", \"image\": \"$input\", \"strength\": 0.5" >/dev/null
+run_workflow 65280 false >expected/queued-workflow.id
 # A client that disconnects cancels its job, with a stored reason.
 curl -s --max-time 1 "${api%/api/v1}/sdapi/v1/txt2img" --json '{"prompt": "a cow", "width": 64, "height": 64}' || true
 until [ "$(curl -fsS "$api/jobs?phase=cancelled" | grep -o '"prompt"' | wc -l)" = 2 ]; do sleep 1; done
-# This worker never leaves, so the data directory and the backups have its record.
-slots=$(curl -fsS "$api/scaling" | field slots)
-"$daemon" start --ephemeral --join "$ATELIER_ENDPOINTS" --data worker --log warn \
-  --http 127.0.0.1:28862 --grpc 127.0.0.1:28863 &
-until [ "$(curl -fsS "$api/scaling" | field slots)" -gt "$slots" ]; do kill -0 $!; sleep 1; done
+# The pool's worker never leaves, so the data directory and the backups have its record.
 atelier cluster backup
 
 for path in jobs config config/history scaling; do curl -fsS "$api/$path" >"expected/${path//\//-}.json"; done
@@ -100,6 +121,7 @@ done
 # Killed, so that the journal and the log still hold what a clean stop would have moved.
 kill -9 $(jobs -p)
 wait
+rm "$obstacle"
 # Each is a file of the bundled model, which the test puts back.
 find bucket/models/blobs -name 0 -size +100k -not -path "*/$(cat expected/edges.digest)/*" -delete
 tar --sparse --owner=0 --group=0 -czf "$archive" data backups bucket expected

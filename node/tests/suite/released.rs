@@ -3,14 +3,23 @@
 //! `tests/released/write.sh` wrote the archive with that release's programs. It holds a data
 //! directory, a backup directory, from level 13 a bucket, and the responses that the release gave.
 //! From level 17 it has a ControlNet, usage, a key with limits and an ephemeral worker's record.
+//! From level 25 it has a pool with a finished and a queued job, a worker key, a star that is not
+//! archived and a pending webhook.
 
+use crate::pool_worker::Worker;
 use crate::support::{Cluster, Setup, ends, risen, today};
-use atelier_client::{Author, BackupDestination, SettingChange, SettingValue};
+use atelier_client::{Author, BackupDestination, Client, JobId, SettingChange, SettingValue};
+use atelier_proto::worker_token::WorkerToken;
+use atelier_testing::comfyui::{ComfyUi, Options};
 use atelier_testing::eventually;
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
+
+const LEVELS: [u32; 4] = [6, 13, 17, 25];
+const LEVELS_WITH_BUCKET: [u32; 3] = [13, 17, 25];
 
 fn output_of(command: &mut Command) -> Vec<u8> {
     let output = command.output().unwrap();
@@ -20,7 +29,8 @@ fn output_of(command: &mut Command) -> Vec<u8> {
 
 /// Returns a stopped node without a data directory, and the unpacked archive.
 fn unpack(level: u32) -> (Cluster, tempfile::TempDir) {
-    let mut cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
+    let more = "cluster_token = 'the-token-of-a-released-cluster-1'".to_owned();
+    let mut cluster = Cluster::start(Setup { peers: 1, more, ..Setup::default() });
     cluster.kill(1);
     fs::remove_dir_all(cluster.data_of(1)).unwrap();
     let archive = tempfile::tempdir().unwrap();
@@ -83,9 +93,14 @@ pub(crate) fn assert_same_image(served: &[u8], released: &[u8]) {
 
 async fn assert_complete(cluster: &Cluster, level: u32, expected: &Path) {
     let recorded = |name: &str| json(&fs::read(expected.join(name)).unwrap());
-    let jobs = &recorded("jobs.json")["jobs"];
-    assert_eq!(jobs.as_array().unwrap().len(), 6);
-    assert_contains(&json(&curl(cluster, "jobs", &[]))["jobs"], jobs, "jobs");
+    let (job_count, request_count) = if level >= 25 { (10, 7) } else { (6, 5) };
+    let mut jobs = recorded("jobs.json")["jobs"].take();
+    assert_eq!(jobs.as_array().unwrap().len(), job_count);
+    for job in jobs.as_array_mut().unwrap() {
+        // The node goes on with these at once, and they are checked later.
+        job.as_object_mut().unwrap().retain(|name, _| name != "archive" && name != "webhook_error");
+    }
+    assert_contains(&json(&curl(cluster, "jobs", &[]))["jobs"], &jobs, "jobs");
     let history = json(&curl(cluster, "config/history", &[]));
     assert_contains(&history, &recorded("config-history.json"), "history");
     let settings = json(&curl(cluster, "config", &[]));
@@ -96,7 +111,7 @@ async fn assert_complete(cluster: &Cluster, level: u32, expected: &Path) {
     }
 
     let (images, requests) = (files(expected, "png"), files(expected, "request"));
-    assert_eq!((images.len(), requests.len()), (4, 5));
+    assert_eq!((images.len(), requests.len()), (4, request_count));
     for image in images {
         let path = image.file_stem().unwrap().to_str().unwrap().replace('-', "/images/");
         assert_same_image(&curl(cluster, &format!("jobs/{path}"), &[]), &fs::read(&image).unwrap());
@@ -113,6 +128,8 @@ async fn assert_complete(cluster: &Cluster, level: u32, expected: &Path) {
 
     if level >= 17 {
         assert_same_usage(cluster, &recorded("usage.json"));
+    }
+    if level == 17 {
         assert_eq!(recorded("scaling.json")["ephemeral_workers"], 1);
         assert_old_worker_is_removed(cluster);
     }
@@ -129,6 +146,60 @@ async fn assert_complete(cluster: &Cluster, level: u32, expected: &Path) {
         assert_key_is_limited(cluster, expected);
         assert_controlnet_works(cluster, expected);
     }
+    if level >= 25 {
+        // The record of the pool's worker, which was killed, must not hold it back.
+        risen(&client, atelier_raft::codec::SNAPSHOT_FORMAT).await;
+        assert_star_stays(cluster, expected);
+        assert_webhook_is_retried(cluster, expected);
+        assert_pool_works(cluster, expected);
+    }
+}
+
+/// Returns the job whose id the archive has under a name.
+fn job_named(cluster: &Cluster, expected: &Path, name: &str) -> Value {
+    let id = fs::read_to_string(expected.join(format!("{name}.id"))).unwrap();
+    json(&curl(cluster, &format!("jobs/{}", id.trim()), &[]))
+}
+
+fn assert_star_stays(cluster: &Cluster, expected: &Path) {
+    let has_bucket = fs::read_to_string(cluster.config(1)).unwrap().contains("[storage]");
+    let state = if has_bucket { "archived" } else { "pending" };
+    eventually(&format!("the star is {state}"), || {
+        (job_named(cluster, expected, "star")["archive"] == state).then_some(())
+    });
+}
+
+fn assert_webhook_is_retried(cluster: &Cluster, expected: &Path) {
+    eventually("the webhook is retried", || {
+        let job = job_named(cluster, expected, "webhook");
+        assert_eq!(job["webhook_state"], "pending");
+        (job["webhook_error"] == "unreachable").then_some(())
+    });
+    let secret = fs::read_to_string(expected.join("webhook.secret")).unwrap();
+    assert_eq!(json(&curl(cluster, "webhooks/secret", &[]))["secret"], secret.trim());
+}
+
+/// The finished workflow has its image, and a worker with the old key runs the queued one.
+fn assert_pool_works(cluster: &Cluster, expected: &Path) {
+    let image_of =
+        |job: Value| curl(cluster, &format!("jobs/{}/images/0", job["id"].as_str().unwrap()), &[]);
+    let finished = image_of(job_named(cluster, expected, "workflow"));
+    assert!(finished == fs::read(expected.join("workflow.image")).unwrap());
+
+    let Some(server) = ComfyUi::start(Options::default()) else { return };
+    let token = fs::read_to_string(expected.join("worker.token")).unwrap();
+    let mut token: WorkerToken = token.parse().unwrap();
+    token.addresses = vec![format!("127.0.0.1:{}", cluster.peers[&1].grpc)];
+    let mut start = Command::new(today());
+    start.current_dir(expected).env_clear().args(["worker", &token.encode(), "--log", "warn"]);
+    start.args(["--upstream", &server.url(), "--protocol", "comfyui", "--serves", "comfy"]);
+    let _worker = Worker(start.args(["--http", "127.0.0.1:0"]).spawn().unwrap());
+    let queued = eventually("the queued workflow succeeds", || {
+        let job = job_named(cluster, expected, "queued-workflow");
+        (job["phase"] == "succeeded").then_some(job)
+    });
+    let image = atelier_imaging::decode(&image_of(queued)).unwrap().to_rgb8();
+    assert_eq!(image.into_raw(), [0, 255, 0].repeat(64 * 64));
 }
 
 fn assert_same_usage(cluster: &Cluster, usage: &Value) {
@@ -190,7 +261,7 @@ fn restore(cluster: &Cluster, from: impl AsRef<std::ffi::OsStr>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_data_directory_of_each_release_opens_whole() {
-    for level in [6, 13, 17] {
+    for level in LEVELS {
         let (mut cluster, archive) = unpack(level);
         fs::rename(archive.path().join("data"), cluster.data_of(1)).unwrap();
         cluster.start_all();
@@ -211,7 +282,7 @@ fn assert_key_and_lora_work(cluster: &Cluster, expected: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_of_each_release_is_restored_whole() {
-    for level in [6, 13, 17] {
+    for level in LEVELS {
         let (mut cluster, archive) = unpack(level);
         restore(&cluster, archive.path().join("backups/test-node-1"));
         cluster.start_all();
@@ -232,7 +303,7 @@ fn unpack_with_bucket(level: u32) -> (Cluster, tempfile::TempDir, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_of_each_release_gives_its_backup_and_its_kept_result() {
-    for level in [13, 17] {
+    for level in LEVELS_WITH_BUCKET {
         let (mut cluster, archive, url) = unpack_with_bucket(level);
         let expected = archive.path().join("expected");
         restore(&cluster, url);
@@ -240,35 +311,40 @@ async fn a_bucket_of_each_release_gives_its_backup_and_its_kept_result() {
         assert_complete(&cluster, level, &expected).await;
         assert_key_and_lora_work(&cluster, &expected);
         let kept = fs::read_to_string(expected.join("kept.id")).unwrap();
-        assert_eq!(json(&curl(&cluster, "kept", &[]))["jobs"][0]["id"], kept.trim());
+        let listed = json(&curl(&cluster, "kept", &[]));
+        assert!(listed["jobs"].as_array().unwrap().iter().any(|job| job["id"] == kept.trim()));
         let kept = curl(&cluster, &format!("jobs/{}/images/0", kept.trim()), &[]);
         assert_same_image(&kept, &fs::read(expected.join("kept.image")).unwrap());
     }
 }
 
+/// Erases a job once the feature level allows it, and waits until the erasure is complete.
+async fn erase(client: &Client, job: JobId) {
+    let pause = || tokio::time::sleep(Duration::from_millis(200));
+    let scope = loop {
+        match client.plan_erasure(None, Some(job)).await {
+            Err(atelier_client::Error::Conflict { .. }) => pause().await,
+            planned => break planned.unwrap(),
+        }
+    };
+    client.erase(&scope, &Author::default()).await.unwrap();
+    while client.erasure_progress(&scope).await.unwrap().is_some() {
+        pause().await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_kept_result_of_each_release_can_be_erased() {
-    for level in [13, 17] {
+    for level in LEVELS_WITH_BUCKET {
         let (mut cluster, archive, url) = unpack_with_bucket(level);
         restore(&cluster, url);
         cluster.start_all();
         let client = cluster.client();
-        let kept = fs::read_to_string(archive.path().join("expected/kept.id")).unwrap();
-
-        let pause = || tokio::time::sleep(std::time::Duration::from_millis(200));
-        let erase = async {
-            let scope = loop {
-                match client.plan_erasure(None, kept.trim().parse().ok()).await {
-                    Err(atelier_client::Error::Conflict { .. }) => pause().await,
-                    planned => break planned.unwrap(),
-                }
-            };
-            client.erase(&scope, &Author::default()).await.unwrap();
-            while client.erasure_progress(&scope).await.unwrap().is_some() {
-                pause().await;
-            }
-        };
-        tokio::time::timeout(std::time::Duration::from_secs(180), erase).await.unwrap();
+        for name in if level >= 25 { &["kept.id", "star.id"][..] } else { &["kept.id"] } {
+            let id = fs::read_to_string(archive.path().join("expected").join(name)).unwrap();
+            let erased = erase(&client, id.trim().parse().unwrap());
+            tokio::time::timeout(Duration::from_secs(180), erased).await.unwrap();
+        }
 
         let mut find = Command::new("find");
         find.current_dir(archive.path().join("bucket")).args([".", "-type", "f"]);
