@@ -2,10 +2,20 @@
 //! that release, and names its daemon in `PREVIOUS_DAEMON`.
 
 use super::fleet::plain;
-use super::workers::{Frozen, add_model, until_leased};
+use super::webhooks::{Receiver, delivered};
+use super::workers::{Frozen, add_model, assert_exits, until_leased};
 use super::*;
 use crate::released::assert_same_image;
-use std::path::PathBuf;
+use crate::support::today;
+use atelier_testing::comfyui::{ComfyUi, Options, workflows};
+use atelier_testing::{Worker, lora};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+fn has_token_workers(daemon: &Path) -> bool {
+    Command::new(daemon).args(["worker", "--help"]).output().unwrap().status.success()
+}
 
 #[test]
 fn mixed_versions_agree_on_the_state_and_the_old_backup_restores() {
@@ -52,10 +62,8 @@ fn a_fleet_of_learners_is_replaced_and_loses_no_job() {
     let Some(daemon) = std::env::var_os("PREVIOUS_DAEMON").map(PathBuf::from) else {
         return atelier_testing::skip("PREVIOUS_DAEMON is not set", "run `make upgrade`");
     };
-    let help = std::process::Command::new(&daemon).args(["start", "--help"]).output().unwrap();
-    let has_worker = std::process::Command::new(&daemon).args(["worker", "--help"]).output();
-    if !String::from_utf8_lossy(&help.stdout).contains("--ephemeral")
-        || has_worker.unwrap().status.success()
+    let help = Command::new(&daemon).args(["start", "--help"]).output().unwrap();
+    if !String::from_utf8_lossy(&help.stdout).contains("--ephemeral") || has_token_workers(&daemon)
     {
         return println!("the ephemeral workers of this build are not learners");
     }
@@ -85,4 +93,140 @@ fn a_fleet_of_learners_is_replaced_and_loses_no_job() {
     cluster.start_token_worker("new", &token, &["--data", data.to_str().unwrap()]).until_ready();
     assert!(!data.join("ephemeral-1/log").exists());
     cluster.cli(&["cluster", "verify"]).ok();
+}
+
+/// Voters of the previous build without engines, and a ComfyUI server for their pool.
+struct Fleet {
+    cluster: Production,
+    server: ComfyUi,
+    token: String,
+    pool_token: String,
+}
+
+impl Fleet {
+    fn start(daemon: &Path) -> Option<Fleet> {
+        let server = ComfyUi::start(Options::default())?;
+        let programs = daemon.parent().map(PathBuf::from);
+        let cluster = Production::start_voters_from("127.0.0.1", programs)?;
+        add_model(&cluster);
+        cluster.write("ink.safetensors", lora("layers", Model::toy().dim, 0.02));
+        cluster.cli(&["lora", "add", Production::LORA, "ink.safetensors"]).ok();
+        cluster.write("invert.json", workflows::inverting("photo.png").to_string());
+        let (token, pool_token) = (cluster.worker_token("rented"), cluster.add_pool());
+        Some(Fleet { cluster, server, token, pool_token })
+    }
+
+    /// Starts a worker for images and one for the pool.
+    fn start_workers(&self, name: &str, daemon: &Path) -> [Worker; 2] {
+        let url = self.server.url();
+        let pool = ["--upstream", &url, "--protocol", "comfyui", "--serves", Production::POOL];
+        [("images", &self.token, &[][..]), ("pool", &self.pool_token, &pool)].map(
+            |(kind, token, flags)| {
+                let mut start = Command::new(daemon);
+                start.env_clear().args(["worker", token]).args(flags);
+                self.cluster.start_worker_with(&format!("{name}-{kind}"), &mut start)
+            },
+        )
+    }
+
+    /// Runs a job with a LoRA, and a workflow, on an input image. Returns the job's image.
+    fn generate(&self, node: u64, input: &[u8]) -> Vec<u8> {
+        let (cluster, mut edit) = (&self.cluster, request("a dog"));
+        edit["image"] = BASE64_STANDARD.encode(input).into();
+        let job = cluster.submit(node, &edit);
+
+        cluster.write("photo.png", input);
+        let run = "workflow run invert.json --pool studio --input photo.png -o inverted/";
+        cluster.cli_as(&cluster.app_key, &Vec::from_iter(run.split(' '))).ok();
+        let directory = cluster.path("inverted");
+        let files = std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path());
+        let png = files.into_iter().find(|path| path.extension().is_some_and(|it| it == "png"));
+        let pixels = |file: &[u8]| atelier_imaging::decode(file).unwrap().to_rgb8().into_raw();
+        let inverted = pixels(&std::fs::read(png.unwrap()).unwrap());
+        assert!(pixels(input).iter().zip(inverted).all(|(old, new)| new.abs_diff(255 - old) <= 1));
+        std::fs::remove_dir_all(directory).unwrap();
+
+        cluster.image(node, &job)
+    }
+
+    /// Upgrades a node while both workers hold a lease, which they must keep.
+    fn upgrade_during_jobs(&mut self, node: u64, image_worker: &Worker) {
+        let engine = Frozen::engine_of(image_worker);
+        self.server.set_hold(true);
+        let workflow = workflows::sleeping(node as u32, 0.1, 1);
+        let jobs = [
+            self.cluster.submit(PRIMARY, &plain("a bird")),
+            self.cluster.submit_workflow(PRIMARY, &workflow),
+        ];
+        jobs.iter().for_each(|job| until_leased(&self.cluster, job));
+        self.server.until_running("TestSleep");
+
+        self.cluster.upgrade(node);
+        drop(engine);
+        self.server.set_hold(false);
+        for id in jobs {
+            let job = self.cluster.until_job(node, &id, |job| job["phase"] == "succeeded");
+            assert_eq!(job["attempt"], 1, "after the upgrade of node {node}: {job}");
+        }
+    }
+
+    fn level(&self) -> u64 {
+        eventually("a status", || self.cluster.get(PRIMARY, "/api/v1/cluster")["features"].as_u64())
+    }
+}
+
+#[test]
+fn the_previous_workers_generate_until_they_are_replaced() {
+    let Some(daemon) = std::env::var_os("PREVIOUS_DAEMON").map(PathBuf::from) else {
+        return atelier_testing::skip("PREVIOUS_DAEMON is not set", "run `make upgrade`");
+    };
+    if !has_token_workers(&daemon) {
+        return println!("this build has no workers that only dial out");
+    }
+    let Some(mut fleet) = Fleet::start(&daemon) else { return };
+    let Some(receiver) = Receiver::start(&fleet.cluster) else { return };
+    let old = fleet.start_workers("old", &daemon);
+    let first = fleet.cluster.submit(PRIMARY, &receiver.request("410,204"));
+    fleet.cluster.until_job(PRIMARY, &first, |job| job["webhook_state"] == "failed");
+    let input = fleet.cluster.image(PRIMARY, &first);
+    let (image, level) = (fleet.generate(PRIMARY, &input), fleet.level());
+
+    for node in [STANDBY, WITNESS, PRIMARY] {
+        fleet.upgrade_during_jobs(node, &old[0]);
+        assert_same_image(&fleet.generate(node, &input), &image);
+    }
+    assert_eq!(fleet.level(), level, "the old workers hold it back");
+
+    let _new = fleet.start_workers("new", &today());
+    old.into_iter().for_each(Worker::stop);
+    let latest = u64::from(atelier_raft::codec::SNAPSHOT_FORMAT);
+    eventually("the level rises", || (fleet.level() == latest).then_some(()));
+    assert!(fleet.generate(PRIMARY, &input).starts_with(b"\x89PNG"));
+    if level < latest {
+        let late = fleet.start_workers("late", &daemon);
+        late.into_iter().for_each(|worker| assert_exits(worker, "upgrade the worker"));
+    }
+
+    // The receiver has the secret that the previous build gave out.
+    fleet.cluster.cli(&["webhook", "redeliver", &first]).ok();
+    eventually("it is delivered", || delivered(&fleet.cluster).remove(&first));
+    fleet.cluster.cli(&["cluster", "verify"]).ok();
+}
+
+#[test]
+fn workers_can_be_replaced_before_the_nodes() {
+    let Some(daemon) = std::env::var_os("PREVIOUS_DAEMON").map(PathBuf::from) else {
+        return atelier_testing::skip("PREVIOUS_DAEMON is not set", "run `make upgrade`");
+    };
+    if !has_token_workers(&daemon) {
+        return println!("this build has no workers that only dial out");
+    }
+    let Some(mut fleet) = Fleet::start(&daemon) else { return };
+    let new = fleet.start_workers("new", &today());
+    let input = fleet.cluster.image(PRIMARY, &fleet.cluster.submit(PRIMARY, &plain("a cat")));
+    let image = fleet.generate(PRIMARY, &input);
+    for node in [STANDBY, WITNESS, PRIMARY] {
+        fleet.upgrade_during_jobs(node, &new[0]);
+        assert_same_image(&fleet.generate(node, &input), &image);
+    }
 }

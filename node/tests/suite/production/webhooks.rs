@@ -6,14 +6,14 @@ use std::fs::File;
 use std::path::Path;
 use std::process::{Child, Command};
 
-struct Receiver {
+pub(super) struct Receiver {
     process: Child,
     url: String,
 }
 
 impl Receiver {
     /// Starts a receiver for the tenant `app`, and allows it and the nodes' own address.
-    fn start(cluster: &Production) -> Option<Receiver> {
+    pub(super) fn start(cluster: &Production) -> Option<Receiver> {
         let python = Path::new(env!("CARGO_TARGET_TMPDIR")).join("python/client/bin/python3");
         if !python.exists() {
             atelier_testing::skip("the Python packages are missing", "run .ci/setup");
@@ -33,7 +33,7 @@ impl Receiver {
     }
 
     /// Returns a request whose attempts get these statuses.
-    fn request(&self, statuses: &str) -> Value {
+    pub(super) fn request(&self, statuses: &str) -> Value {
         json!({ "prompt": "a cat", "steps": 1, "webhook": format!("{}/{statuses}", self.url) })
     }
 }
@@ -61,7 +61,7 @@ fn received(cluster: &Production) -> Vec<Value> {
 }
 
 /// Returns the latest acknowledged event of each job.
-fn delivered(cluster: &Production) -> BTreeMap<String, Value> {
+pub(super) fn delivered(cluster: &Production) -> BTreeMap<String, Value> {
     let acknowledged = received(cluster).into_iter().filter(|it| it["status"] == 204);
     acknowledged
         .map(|it| (it["id"].as_str().unwrap()[4..].to_owned(), it["event"].clone()))

@@ -69,7 +69,7 @@ fn fetch(url: &str) -> String {
 }
 
 #[track_caller]
-fn assert_exits(mut worker: Worker, cause: &str) {
+pub(super) fn assert_exits(mut worker: Worker, cause: &str) {
     assert_eq!(worker.until_ended(), Some(1));
     let log = worker.log();
     let last = log.lines().last().unwrap();
