@@ -78,6 +78,16 @@ pub(super) fn share(path: &Path, group: u32) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(found.mode() | 0o040))
 }
 
+/// Whether every user can read a file of variables, one of which holds a key or a token.
+pub(super) fn exposes_secret(path: &Path) -> bool {
+    let is_secret = |line: &str| {
+        line.split_once('=')
+            .is_some_and(|(name, _)| name.ends_with("_KEY") || name.ends_with("_TOKEN"))
+    };
+    path.metadata().is_ok_and(|found| found.mode() & 0o004 != 0)
+        && atelier_files::text::read(path).is_ok_and(|text| text.lines().any(is_secret))
+}
+
 pub(super) fn has_data(directory: &Path) -> io::Result<bool> {
     if !directory.try_exists()? {
         return Ok(false);

@@ -21,6 +21,7 @@ use crate::cli::output::text::note;
 const INPUT_BYTES_MAX: usize = 64 * 1024;
 const CONFIG: &str = "peer.toml";
 const TOKEN: &str = "worker.token";
+const ENVIRONMENT: &str = "environment";
 /// The settings in the Debian package's `peer.toml`, which any bundle replaces.
 const PACKAGED_CONFIG: &str =
     "node = 1\ndata = '/var/lib/atelier'\nengine.model = '/usr/share/atelier/toy/model'";
@@ -282,8 +283,14 @@ impl Service {
         }
 
         // Under Supervisor, the service itself reads them.
-        for name in [TOKEN, "environment"].into_iter().filter(|_| is_supervisor) {
+        for name in [TOKEN, ENVIRONMENT].into_iter().filter(|_| is_supervisor) {
             host::share(&directory.join(name), group)?;
+        }
+        if host::exposes_secret(&directory.join(ENVIRONMENT)) {
+            note(&format!(
+                "warning: every user can read the secrets in {CONFIG_DIRECTORY}/{ENVIRONMENT}; run: \
+                 chmod o-r {CONFIG_DIRECTORY}/{ENVIRONMENT}"
+            ));
         }
         Ok(())
     }
@@ -352,6 +359,23 @@ mod tests {
         let args = InstallArgs { join: join.map(str::to_owned), ..InstallArgs::default() };
         let nowhere = tempfile::tempdir().unwrap();
         Service::new(Input::read(bundle.as_bytes()).unwrap(), &args, nowhere.path()).unwrap()
+    }
+
+    #[test]
+    fn a_secret_that_every_user_can_read_is_noticed() {
+        use std::os::unix::fs::PermissionsExt;
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, mode, is_exposed) in [
+            ("ATELIER_LOG=warn\nAWS_SECRET_ACCESS_KEY=hidden\n", 0o644, true),
+            ("HF_TOKEN=hidden", 0o604, true),
+            ("HF_TOKEN=hidden", 0o640, false),
+            ("ATELIER_DATA=/mnt/_KEY", 0o644, false),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            file.as_file().set_permissions(PermissionsExt::from_mode(mode)).unwrap();
+            assert_eq!(host::exposes_secret(file.path()), is_exposed, "{text} {mode:o}");
+        }
     }
 
     #[test]

@@ -50,7 +50,10 @@ pub(super) async fn run(context: &Context, args: TokenArgs) -> Result<Exit, Fail
 async fn pool_flags(client: &Client, pool: &str) -> Result<String, Failure> {
     let known = client.list_pools().await?.into_iter().find(|it| it.name == pool);
     let protocol = known.map(|known| known.protocol).unwrap_or_else(|| {
-        note(&format!("there is no pool {pool} yet; its first worker creates it"));
+        note(&format!(
+            "there is no pool {pool} yet; its first worker creates it, with --protocol comfyui or \
+             openai-images"
+        ));
         "comfyui".to_owned()
     });
     let upstream = if protocol == "comfyui" { "http://127.0.0.1:8188" } else { "URL" };
