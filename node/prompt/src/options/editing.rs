@@ -87,7 +87,8 @@ pub(super) fn normalize(image: &mut wire::TextToImage) -> Result<(), OptionError
     let Some(source) = &image.source else {
         let advice = "denoise, outpainting and the mask options need an input image; add one, or \
                       remove them";
-        return Err(OptionError::new("image", "an input image", "none").advise(advice));
+        let expected = "an input image for denoise, outpainting and the options of a mask";
+        return Err(OptionError::new("image", expected, "none").advise(advice));
     };
     if editing.denoise > 0.0 && source.strength != 0.0 {
         let advice = "cannot be combined with strength; remove one of them";
@@ -99,16 +100,19 @@ pub(super) fn normalize(image: &mut wire::TextToImage) -> Result<(), OptionError
     if (shapes_area && !has_area) || (reads_mask && !has_mask(image)) {
         let advice = "mask_mode, mask_channel, mask_blur and mask_area need a mask; add one, \
                       or remove them";
-        return Err(OptionError::new("mask", "a mask", "none").advise(advice));
+        let expected = "a mask for mask_mode, mask_blur and mask_area";
+        return Err(OptionError::new("mask", expected, "none").advise(advice));
     }
     if editing.mask_padding > 0 && editing.mask_area.is_empty() {
         let advice = "must be masked for mask_padding; set it to masked, or remove mask_padding";
-        return Err(OptionError::new("mask_area", "masked", "whole").advise(advice));
+        let expected = "masked, since mask_padding is set";
+        return Err(OptionError::new("mask_area", expected, "whole").advise(advice));
     }
     if image.upscale.is_some() && blends(image) {
         let advice = "cannot be combined with a soft mask, mask_blur, mask_area or outpainting; \
                       edit the image first, then upscale the result in a second job";
-        return Err(OptionError::new("upscale", "two jobs", "one").advise(advice));
+        let expected = "a job of its own after a soft mask, mask_blur, mask_area or outpainting";
+        return Err(OptionError::new("upscale", expected, "both in one job").advise(advice));
     }
     // The margins hold nothing worth keeping.
     if outpaints(image)

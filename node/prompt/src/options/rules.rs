@@ -90,7 +90,11 @@ fn check_control(control: &wire::Control, has_mask: bool) -> Result<(), OptionEr
     if control.image.is_empty() && (is_canny || !has_mask) {
         let advice = "the ControlNet needs an image; add one, or for a Tile ControlNet use \
                       upscale_control instead of control";
-        return Err(OptionError::new("control_image", "an image", "none").advise(advice));
+        let expected = match is_canny {
+            true => "an image for canny to detect edges in",
+            false => "an image for the ControlNet (a Tile ControlNet belongs in upscale_control)",
+        };
+        return Err(OptionError::new("control_image", expected, "none").advise(advice));
     }
     let end = or(control.end, 1.0);
     if control.start >= end {
@@ -99,7 +103,8 @@ fn check_control(control: &wire::Control, has_mask: bool) -> Result<(), OptionEr
     }
     if !is_canny && (control.canny_low > 0 || control.canny_high > 0) {
         let advice = "canny_low and canny_high need canny; set it to canny, or remove them";
-        return Err(OptionError::new("control_preprocess", "canny", "none").advise(advice));
+        let expected = "canny, since its thresholds are set";
+        return Err(OptionError::new("control_preprocess", expected, "none").advise(advice));
     }
     if control.canny_low > control.canny_high {
         let expected = format_args!("at most canny_high, which is {}", control.canny_high);
@@ -115,7 +120,7 @@ fn check_upscale(upscale: &wire::Upscale) -> Result<(), OptionError> {
     };
     let side = |name| {
         let advice = "the final size needs both sides; add this one, or use the factor upscale";
-        Err(OptionError::new(name, "a number", "none").advise(advice))
+        Err(OptionError::new(name, "a number, since the other side is set", "none").advise(advice))
     };
     match (upscale.factor > 0.0, upscale.width > 0, upscale.height > 0) {
         (true, false, false) | (false, true, true) => {}

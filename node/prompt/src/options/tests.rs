@@ -53,6 +53,15 @@ fn a_job_stores_our_names_and_the_defaults_and_its_values_give_it_again() {
     assert_eq!(job(&again), Ok(image));
 }
 
+/// Programs and the web UI's translations read them instead of the message.
+#[test]
+fn the_arguments_of_a_conflict_name_its_reason() {
+    let mut image = wire::TextToImage::default();
+    set(&mut image, "denoise", "0.5").expect("valid");
+    let error = normalize(&mut image).expect_err("no input image");
+    assert_eq!(error.expected, "an input image for denoise, outpainting and the options of a mask");
+}
+
 #[test]
 fn an_error_names_the_option_and_what_is_valid() {
     let check = |options: &[(&str, &str)], expected: &str| {
