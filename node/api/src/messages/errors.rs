@@ -117,9 +117,9 @@ crate::message_catalog! {
     pub(crate) loras_need_level(needed, level) =
         "a LoRA needs a cluster of feature level {needed}, and this one is at {level}";
     pub(crate) feature_level_rises() =
-        "the level rises automatically once every member is running and supports it: in a new \
-         cluster, retry in a few seconds; otherwise start, upgrade or remove the remaining \
-         members";
+        "the level rises automatically once every member is running, and all members and workers \
+         support it: in a new cluster, retry in a few seconds; otherwise start, upgrade or remove \
+         those that `atelier doctor` names";
 
     // Drills.
     pub(crate) node_muted() = "this node is muted for a drill; use another node";
@@ -562,7 +562,8 @@ crate::message_catalog! {
     pub(crate) keep_needs_level(needed, level) =
         "keeping results needs feature level {needed}, but the cluster is at level {level}";
     pub(crate) erase_needs_level(needed, level) =
-        "erasing needs feature level {needed}, but the cluster is at level {level}; upgrade every node";
+        "erasing needs feature level {needed}, but the cluster is at level {level}; upgrade every \
+         node and worker";
     pub(crate) erase_other_tenant(job, tenant) =
         "job {job} belongs to the tenant {tenant}; name that one, or none";
     pub(crate) erase_needs_tenant(job) =
