@@ -14,6 +14,7 @@ use atelier_testing::comfyui::{ComfyUi, Options};
 use atelier_testing::eventually;
 use serde_json::Value;
 use std::fs;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -97,8 +98,8 @@ async fn assert_complete(cluster: &Cluster, level: u32, expected: &Path) {
     let mut jobs = recorded("jobs.json")["jobs"].take();
     assert_eq!(jobs.as_array().unwrap().len(), job_count);
     for job in jobs.as_array_mut().unwrap() {
-        // The node goes on with these at once, and they are checked later.
-        job.as_object_mut().unwrap().retain(|name, _| name != "archive" && name != "webhook_error");
+        // A node with a bucket archives the star at once.
+        job.as_object_mut().unwrap().remove("archive");
     }
     assert_contains(&json(&curl(cluster, "jobs", &[]))["jobs"], &jobs, "jobs");
     let history = json(&curl(cluster, "config/history", &[]));
@@ -170,11 +171,16 @@ fn assert_star_stays(cluster: &Cluster, expected: &Path) {
 }
 
 fn assert_webhook_is_retried(cluster: &Cluster, expected: &Path) {
-    eventually("the webhook is retried", || {
-        let job = job_named(cluster, expected, "webhook");
-        assert_eq!(job["webhook_state"], "pending");
-        (job["webhook_error"] == "unreachable").then_some(())
+    let url = format!("http://{}/metrics", cluster.http(1));
+    eventually("this node attempts the webhook", || {
+        let metrics = String::from_utf8(output_of(Command::new("curl").args(["-fsS", &url])));
+        let name = "atelier_webhook_attempts_total{outcome=\"retried\"} ";
+        metrics
+            .unwrap()
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.parse::<NonZeroU64>().ok())
     });
+    assert_eq!(job_named(cluster, expected, "webhook")["webhook_state"], "pending");
     let secret = fs::read_to_string(expected.join("webhook.secret")).unwrap();
     assert_eq!(json(&curl(cluster, "webhooks/secret", &[]))["secret"], secret.trim());
 }
