@@ -196,12 +196,21 @@ fn check_placement(state: &mut State, alive: &BTreeSet<NodeId>, limit: usize) {
         .collect();
     let assigns = place(state, alive, limit);
 
-    let head: Vec<JobId> = state.queued().map(|(id, _)| *id).take(assigns.len()).collect();
     let chosen: Vec<JobId> = assigns.iter().map(|assign| assign.job).collect();
-    assert_eq!(chosen, head, "jobs are served in order");
-    let ready = state.queued_count() - state.delayed_count();
+    let is_full = |id: NodeId| free[&id] == assigns.iter().filter(|it| it.node == id).count();
+    // After a failure, a job waits for a node where it has not failed, even beside a free slot.
+    let waits_for_another_node = |id: &JobId| {
+        let attempts = state.job(*id).map_or(&[][..], |job| &job.attempts);
+        let is_untried = |node: &NodeId| attempts.iter().all(|attempt| attempt.node != *node);
+        let untried: Vec<NodeId> = free.keys().copied().filter(is_untried).collect();
+        let is_passed_over = !attempts.is_empty() && !chosen.contains(id);
+        is_passed_over && !untried.is_empty() && untried.into_iter().all(is_full)
+    };
+    let due = state.queued().map(|(id, _)| *id).take(state.queued_count() - state.delayed_count());
+    let ready: Vec<JobId> = due.filter(|id| !waits_for_another_node(id)).collect();
+    assert!(ready.starts_with(&chosen), "jobs are served in order: {chosen:?} of {ready:?}");
     let open = if state.paused() { 0 } else { free.values().sum() };
-    let most = limit.min(ready).min(open);
+    let most = limit.min(ready.len()).min(open);
     assert_eq!(assigns.len(), most, "no free slot is left beside a job that waits");
 
     let mut left = free;
