@@ -380,7 +380,8 @@ export const errors: Record<string, string> = {
   archive_backlog_full:
     "已有 {limit} 个保留的任务等待归档，达到上限；请修复对象存储（见 `atelier doctor`）、调高 archive.backlog_max，或不带 keep 提交",
   setting_needs_level: "此设置需要功能级别 {needed}，而集群当前的级别为 {level}",
-  erase_needs_level: "彻底删除需要功能级别 {needed}，而集群处于级别 {level}；请升级所有节点和工作节点",
+  erase_needs_level:
+    "彻底删除需要功能级别 {needed}，而集群处于级别 {level}；请升级所有节点和工作节点",
   erase_other_tenant: "任务 {job} 属于租户 {tenant}；请指定该租户，或不指定租户",
   erase_needs_tenant: "任务 {job} 不存在，或其记录已损坏；要彻底删除它的残留数据，请同时指定其租户",
   keep_needs_level: "保留结果需要功能级别 {needed}，而集群处于级别 {level}",
