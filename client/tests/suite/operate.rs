@@ -343,7 +343,7 @@ fn a_purge_wants_to_be_meant() {
     assert!(stderr(&output).contains("--yes"), "{}", stderr(&output));
     assert!(lock(&world).jobs.contains_key(JOB));
     let output = run(&peers[0], &["job", "purge", "--phase", "failed", "--yes"]);
-    assert_eq!(ok(&output), "1 job was deleted\n");
+    assert_eq!(ok(&output), "1 jobs were deleted\n");
     let output = run(&peers[0], &["job", "purge", "--phase", "queued", "--yes"]);
     assert_eq!(code(&output), 2, "{}", stderr(&output));
 }

@@ -12,7 +12,7 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::operator::confirm;
 use crate::cli::output::json::job::JobView;
 use crate::cli::output::json::{Body, Document};
-use crate::cli::output::text::{jobs_were, note};
+use crate::cli::output::text::note;
 use crate::cli::pool;
 
 /// Requests in flight. The leader commits them together, so thousands of jobs take seconds.
@@ -43,7 +43,7 @@ pub(super) async fn run(context: &Context, args: CancelArgs) -> Result<Exit, Fai
     match context.output.is_json() {
         true => print(context, &outcome.cancelled)?,
         false => {
-            context.output.line(&jobs_were(outcome.cancelled.len() as u64, "cancelled", false))?
+            context.output.line(&format!("{} jobs were cancelled", outcome.cancelled.len()))?
         }
     }
     if outcome.finished > 0 {

@@ -10,7 +10,7 @@ use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::operator::confirm;
 use crate::cli::output::json::{Body, Document};
-use crate::cli::output::text::{jobs_were, note};
+use crate::cli::output::text::note;
 
 /// Jobs that a dry run reads concurrently.
 const READS_MAX: usize = 16;
@@ -75,7 +75,8 @@ async fn predict(client: &Client, ids: &[JobId]) -> Result<DeletedJobs, Failure>
 
 fn print(context: &Context, outcome: &DeletedJobs, dry_run: bool) -> Result<(), Failure> {
     if !context.output.is_json() {
-        return context.output.line(&jobs_were(outcome.deleted.len() as u64, "deleted", dry_run));
+        let verb = if dry_run { "would be" } else { "were" };
+        return context.output.line(&format!("{} jobs {verb} deleted", outcome.deleted.len()));
     }
     let [deleted, kept, unfinished, missing] =
         [&outcome.deleted, &outcome.kept, &outcome.unfinished, &outcome.missing]

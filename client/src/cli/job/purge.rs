@@ -11,7 +11,7 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::operator::{confirm, who};
 use crate::cli::output::json::queue::NotPurgedView;
 use crate::cli::output::json::{Body, Document};
-use crate::cli::output::text::{jobs_were, note};
+use crate::cli::output::text::note;
 
 /// Jobs that one call forgets.
 const PURGE_JOBS_MAX: usize = 1_000;
@@ -116,7 +116,8 @@ fn report(
         let body = Body::Purged { jobs, dry_run, not_purged: left };
         context.output.document(&Document::from(body))?;
     } else {
-        context.output.line(&jobs_were(jobs, "deleted", dry_run))?;
+        let verb = if dry_run { "would be" } else { "were" };
+        context.output.line(&format!("{jobs} jobs {verb} deleted"))?;
     }
     if exit == Exit::Ok {
         return Ok(exit);

@@ -78,12 +78,6 @@ pub(crate) fn joined(items: impl IntoIterator<Item = impl ToString>) -> Option<S
     atelier_json::non_empty(&items.join(", "))
 }
 
-/// Says what happened to some jobs, or would in a dry run: `1 job was deleted`.
-pub(crate) fn jobs_were(count: u64, done: &str, dry_run: bool) -> String {
-    let (noun, verb) = if count == 1 { ("job", "was") } else { ("jobs", "were") };
-    format!("{count} {noun} {} {done}", if dry_run { "would be" } else { verb })
-}
-
 /// Lists ids as `node 1` or `nodes 1, 2`.
 pub(crate) fn named(nodes: &[u64]) -> String {
     let noun = if nodes.len() == 1 { "node" } else { "nodes" };

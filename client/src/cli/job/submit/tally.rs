@@ -168,8 +168,7 @@ impl Tally {
                 0 => String::new(),
                 earlier => format!(", {earlier} of them earlier"),
             };
-            let noun = if self.accepted == 1 { "job" } else { "jobs" };
-            context.line.remark(&format!("{} {noun} accepted{earlier}", self.accepted));
+            context.line.remark(&format!("{} jobs accepted{earlier}", self.accepted));
             return Ok(Exit::Ok);
         };
         let refused = self.jobs - self.accepted - self.unknown;
