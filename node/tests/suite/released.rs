@@ -97,7 +97,7 @@ async fn assert_complete(cluster: &Cluster, level: u32, expected: &Path) {
     let (job_count, request_count) = if level >= 25 { (10, 7) } else { (6, 5) };
     let mut jobs = recorded("jobs.json")["jobs"].take();
     assert_eq!(jobs.as_array().unwrap().len(), job_count);
-    for job in jobs.as_array_mut().unwrap() {
+    for job in jobs.as_array_mut().unwrap().iter_mut().filter(|job| job["archive"] == "pending") {
         // A node with a bucket archives the star at once.
         job.as_object_mut().unwrap().remove("archive");
     }
