@@ -9,7 +9,7 @@ use super::features::{Feature, Task};
 use super::plan::{Act, ActKind, Plan};
 use super::rest::{Broken, Machine, id_in_state};
 use crate::world::Rng;
-use atelier_client::{Author, Client, Error, JobRequest};
+use atelier_client::{Author, BatchOutcome, Client, Error, JobRequest};
 use atelier_state::{Archive, Command, Digest, JobId, Phase, features};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -49,7 +49,7 @@ pub(super) async fn run(context: &Context, client: &Client) -> Option<()> {
     let shared = |number, tenant| submission(number).prompt("logo").seed(1).tenant(tenant);
     let mut early = vec![shared(SHARED, LEAVER).keep(true), shared(TWIN, "stayer")];
     early.extend(EARLY.map(private_job));
-    submit(client, &early).await?;
+    submit(context, client, &early).await?;
     let is_archived = |_| async {
         let view = context.newest()?;
         view.state
@@ -61,7 +61,7 @@ pub(super) async fn run(context: &Context, client: &Client) -> Option<()> {
         let purged = client.purge(&[job_id(EARLY.start)], &Author::default()).await;
         purged.is_ok().then(|| context.count("a purged result is erased"));
     }
-    submit(client, &Vec::from_iter(LATE.map(private_job))).await?;
+    submit(context, client, &Vec::from_iter(LATE.map(private_job))).await?;
 
     let scope = persist(|_| async { client.plan_erasure(Some(LEAVER), None).await.ok() }).await;
     persist(|_| async { client.erase(&scope, &Author::default()).await.ok() }).await;
@@ -85,9 +85,17 @@ fn private_job(number: u64) -> JobRequest {
     job.tenant(LEAVER).keep(number.is_multiple_of(2))
 }
 
-/// Returns `None` if the cluster does not accept the batch within a minute.
-async fn submit(client: &Client, batch: &[JobRequest]) -> Option<()> {
-    retry(|_| async { client.submit_requests(batch).await.ok() }).await.map(drop)
+/// Returns `None` if the cluster does not accept every job of the batch within a minute.
+async fn submit(context: &Context, client: &Client, batch: &[JobRequest]) -> Option<()> {
+    let attempt = |_| async {
+        let outcomes = client.submit_requests(batch).await.ok()?;
+        let is_accepted = outcomes.iter().all(|it| matches!(it, BatchOutcome::Accepted(_)));
+        if !is_accepted {
+            context.count("a job of a batch is refused");
+        }
+        is_accepted.then_some(())
+    };
+    retry(attempt).await
 }
 
 /// After healing, checks that nothing has returned, and that the other tenant has its image.
