@@ -21,11 +21,14 @@ test(
   smoke,
   async ({ page, cluster, tolerate }) => {
     test.setTimeout(300_000);
+    // Or the job would go to the node of the primary region that has been faster so far.
+    await cluster.cli("member", "drain", "2");
     await openAt(page, cluster, `${cluster.http[0]}/`);
     const row = await order(page, { prompt: unheard("node loss"), steps: 50 });
     await expect(state(row)).toHaveText(/node 1, step/);
 
     await cluster.node("kill", 1);
+    await cluster.cli("member", "resume", "2");
     await expect(state(row)).toHaveText(/^Done/, { timeout: 120_000 });
     const image = row.locator(".tile img");
     await expect
