@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use crate::operations::{TOKEN, recover};
 use crate::support::disk::{Disk, PowerSwitch, with_own_mounts};
-use crate::support::{Cluster, PATIENCE, Setup, patient, picture};
-use atelier_client::{Client, JobId, Options, Replacement, Role};
+use crate::support::{Cluster, PATIENCE, Setup, patient, picture, risen};
+use atelier_client::{BatchOutcome, Client, JobId, Options, Replacement, Role};
 
 const DISK_BYTES: u64 = 64 << 20;
 /// Clients that fill the log while a disk fails.
@@ -35,15 +35,43 @@ fn a_peer_whose_disk_fails_stands_aside_and_comes_back() {
     });
 }
 
-async fn stand_aside(failure: Failure) {
-    let directory = tempfile::tempdir().expect("a temporary directory");
+#[test]
+fn a_batch_moves_on_when_the_leaders_disk_fails() {
+    with_own_mounts("disk_failures::a_batch_moves_on_when_the_leaders_disk_fails", || {
+        tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+            let directory = tempfile::tempdir().expect("a temporary directory");
+            let (disks, cluster) = cluster_on_disks(directory.path());
+            let client = cluster.client();
+            risen(&client, atelier_raft::codec::SNAPSHOT_FORMAT).await;
+            let leader = cluster.leader().await;
+            let batch = Vec::from_iter((0..20).map(|seed| picture("a cat", seed, 0)));
+
+            Disk::cut([&disks[leader as usize - 1]]);
+            let outcomes = client.submit_requests(&batch).await.unwrap();
+
+            assert_eq!(outcomes.len(), batch.len());
+            for (request, outcome) in batch.iter().zip(outcomes) {
+                let BatchOutcome::Accepted(accepted) = outcome else { panic!("{outcome:?}") };
+                assert_eq!(accepted.job, request.get_job_id());
+                client.job_info(accepted.job).await.unwrap();
+            }
+        });
+    });
+}
+
+/// Starts three nodes, each on a disk of its own.
+fn cluster_on_disks(at: &Path) -> (Vec<Disk>, Cluster) {
     let disk = |id: u64| {
-        let at = directory.path();
         Disk::mounted(at.join(format!("disk-{id}")), at.join(format!("data-{id}")), DISK_BYTES)
     };
-    let disks: Vec<Disk> = (1..=3).map(disk).collect();
-    let data = Some(directory.path().to_owned());
-    let mut cluster = Cluster::start(Setup { engine: false, data, ..Setup::default() });
+    let disks = (1..=3).map(disk).collect();
+    let data = Some(at.to_owned());
+    (disks, Cluster::start(Setup { engine: false, data, ..Setup::default() }))
+}
+
+async fn stand_aside(failure: Failure) {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (disks, mut cluster) = cluster_on_disks(directory.path());
     let victim = cluster.leader().await;
     let disk = &disks[victim as usize - 1];
     let before = cluster.client().submit_request(&picture("a cat", 0, 0)).await.unwrap().job;
@@ -62,6 +90,7 @@ async fn stand_aside(failure: Failure) {
     let acknowledged = write_until_unready(&cluster, victim, says).await;
     let log = cluster.log_of(victim);
     assert!(log.contains("this node takes no part any more") && log.contains(says), "{failure:?}");
+    assert!(!log.contains("the cluster is closed"), "{failure:?}");
 
     // The disk works again, and the peer does not: nobody knows what its last writes came to.
     if let Some(ballast) = ballast {

@@ -153,8 +153,12 @@ impl FirstStart {
         self.propose(|_, _| Some(Command::ChangeCluster(change.clone()))).await;
     }
 
+    /// Never completes once the log has stopped, as it does when the disk fails.
     async fn until(&self, is_reached: impl Fn(&State) -> bool) {
-        drop(self.leader.log.view_handle().until(|view| is_reached(&view.state)).await);
+        let mut view = self.leader.log.view_handle();
+        if view.until(|view| is_reached(&view.state)).await.is_err() {
+            std::future::pending().await
+        }
     }
 
     /// Proposes the command that the current state calls for, if any, until it is applied.
