@@ -130,7 +130,9 @@ pub(crate) async fn connect_to_peer(place: &str) -> io::Result<TcpStream> {
 pub(crate) fn endpoint_for(address: &str, purpose: Purpose) -> Result<Endpoint, DialError> {
     let endpoint = unbounded_endpoint(address)?;
     Ok(match purpose {
-        Purpose::Artifact | Purpose::Model => endpoint.keep_alive_timeout(BULK_KEEP_ALIVE_TIMEOUT),
+        Purpose::Artifact | Purpose::Model | Purpose::Snapshot => {
+            endpoint.keep_alive_timeout(BULK_KEEP_ALIVE_TIMEOUT)
+        }
         _ => endpoint,
     })
 }

@@ -28,7 +28,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 
 /// Bytes of entries that one append to a follower carries; at least one entry is always taken.
-const READ_BYTES: usize = 4 * 1024 * 1024;
+/// Appends are pipelined, and only their replies show progress, so a slow link needs small ones.
+const READ_BYTES: usize = atelier_state::limits::ENTRY_BYTES_MAX;
 
 /// The log of this node.
 #[derive(Clone)]

@@ -17,6 +17,7 @@ use atelier_ports::tasks;
 use atelier_ports::{Dial, Line, Purpose};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::raft_client::RaftClient;
+use atelier_proto::transfer::Transfer;
 use atelier_state::NodeId;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
@@ -42,7 +43,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Request, Status};
 
-/// Bytes of one message, in both directions and on both sides. An append carries some 4 MiB.
+/// Bytes of one message, in both directions and on both sides. An append of 0.3.0 carries 4 MiB.
 pub(super) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Appends between openraft and the connection. Filled by replication; at the bound replication waits.
 const APPENDS_WAITING_MAX: usize = 4;
@@ -50,8 +51,8 @@ const APPENDS_WAITING_MAX: usize = 4;
 const APPEND_REPLY_MS: u64 = 5_000;
 /// The longest time to open the stream of appends.
 const APPEND_OPEN_MS: u64 = 2_000;
-/// The slowest line over which a snapshot arrives, whatever its size: 2 MiB a second.
-const SNAPSHOT_BYTES_PER_SECOND: u64 = 2 * 1024 * 1024;
+/// The lowest rate at which a follower installs a snapshot. It reports no progress meanwhile.
+const INSTALL_BYTES_PER_SECOND: u64 = 2 * 1024 * 1024;
 /// Lines that are kept. Filled by members that come and go; at the bound all are dropped and made anew.
 const LINES_MAX: usize = 256;
 
@@ -73,8 +74,8 @@ pub(super) struct Network {
     purpose: Purpose,
     // Where the peer was when this was made, and the connections to there.
     address: String,
-    client: Client,
-    election: Client,
+    line: Result<Line, String>,
+    election: Result<Line, String>,
     addresses: Arc<Addresses>,
     lines: Arc<Lines>,
 }
@@ -83,8 +84,6 @@ struct Lines {
     dial: Arc<dyn Dial>,
     open: Mutex<BTreeMap<(String, Purpose), Line>>,
 }
-
-type Client = Result<RaftClient<Line>, String>;
 
 impl NetworkFactory {
     pub(super) fn new(
@@ -107,8 +106,8 @@ impl NetworkFactory {
             heard: self.heard.clone(),
             purpose,
             address: address.to_owned(),
-            client: self.lines.client(address, purpose),
-            election: self.lines.client(address, Purpose::Election),
+            line: self.lines.line(address, purpose),
+            election: self.lines.line(address, Purpose::Election),
             addresses: self.addresses.clone(),
             lines: self.lines.clone(),
         }
@@ -121,13 +120,6 @@ impl NetworkFactory {
 }
 
 impl Lines {
-    fn client(&self, address: &str, purpose: Purpose) -> Client {
-        let client = RaftClient::new(self.line(address, purpose)?);
-        Ok(client
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX))
-    }
-
     fn line(&self, address: &str, purpose: Purpose) -> Result<Line, String> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (address.to_owned(), purpose);
@@ -160,14 +152,18 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 }
 
 impl Network {
-    /// Returns the client for this network's purpose or for elections, at the peer's current address.
     fn client(&self, purpose: Purpose) -> Result<RaftClient<Line>, RPCError<TypeConfig>> {
-        let client = match self.addresses.other_than(self.target.to, &self.address) {
-            Some(address) => self.lines.client(&address, purpose),
+        self.line(purpose).map(client_over)
+    }
+
+    /// Returns the connection for this network's purpose or for elections, at the peer's current address.
+    fn line(&self, purpose: Purpose) -> Result<Line, RPCError<TypeConfig>> {
+        let line = match self.addresses.other_than(self.target.to, &self.address) {
+            Some(address) => self.lines.line(&address, purpose),
             None if purpose == Purpose::Election => self.election.clone(),
-            None => self.client.clone(),
+            None => self.line.clone(),
         };
-        client.map_err(|reason| Unreachable::from_string(reason).into())
+        line.map_err(|reason| Unreachable::from_string(reason).into())
     }
 
     fn meant<T>(&self, message: T) -> Request<T> {
@@ -254,6 +250,12 @@ impl Network {
         });
         codec::vote_reply_from_proto(reply.await?.into_inner()).map_err(undecodable)
     }
+}
+
+fn client_over(line: Line) -> RaftClient<Line> {
+    RaftClient::new(line)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 type AppendItem = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
@@ -376,19 +378,25 @@ impl RaftNetworkV2<TypeConfig> for Network {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let mut client = self.client(self.purpose)?;
+        let transfer = Transfer::default();
+        let mut client = client_over(transfer.over(self.line(self.purpose)?));
         let data = snapshot.snapshot;
         let bytes = data.len();
         let head = SnapshotHead { vote, meta: snapshot.meta, bytes };
         let head = codec::snapshot_head_to_proto(&self.target, &head);
         // Nothing is read before there is a connection: a peer that is gone for good is asked again and again.
         let chunks = self.meant(Chunks { head: Some(head), parts: data.parts() });
-        let limit = option.soft_ttl() + Duration::from_secs(bytes / SNAPSHOT_BYTES_PER_SECOND);
-        let call = within(limit, |_| client.install_snapshot(chunks));
+
+        let limit = option.soft_ttl() + Duration::from_secs(bytes / INSTALL_BYTES_PER_SECOND);
+        let stalled = || NetworkError::from_string(format!("no progress within {limit:?}"));
+        let call = client.install_snapshot(chunks);
         let reply = tokio::select! {
-            reply = call => reply?.into_inner(),
+            reply = transfer.unless_stalled(|| tokio::time::sleep(limit), call) => reply,
             closed = cancel => return Err(closed.into()),
         };
+
+        let reply =
+            reply.ok_or_else(stalled)?.map_err(|status| status_error(&status))?.into_inner();
         let vote = reply.vote.ok_or_else(|| NetworkError::from_string("a reply without a vote"))?;
         Ok(SnapshotResponse::new(codec::vote_from_proto(vote)))
     }

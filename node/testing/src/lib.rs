@@ -1,8 +1,8 @@
 //! What tests and benchmarks of real processes share: the built programs, free ports, an S3 server,
 //! the production layout, and what happens when a prerequisite is missing.
 //!
-//! The hidden modules `comfyui`, `disk`, `network` and `support` serve this workspace alone, and
-//! change with its tests.
+//! The hidden modules `comfyui`, `disk`, `network`, `slow_link` and `support` serve this workspace
+//! alone, and change with its tests.
 
 #![forbid(unsafe_code)]
 
@@ -18,6 +18,8 @@ mod minio;
 pub mod network;
 mod process;
 mod production;
+#[doc(hidden)]
+pub mod slow_link;
 #[cfg(feature = "support")]
 #[doc(hidden)]
 pub mod support;

@@ -6,6 +6,7 @@ use atelier_ports::{Log, ProposeError, Proposed, RaftStatus};
 use atelier_raft::{RaftNode, RaftOptions, StartError};
 use atelier_state::{Command, JobId, LogIndex, NodeId, Submit};
 use atelier_storage::{OpenError, RewriteBounds, SledStore};
+use atelier_testing::slow_link::slow_link_to;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,6 +30,8 @@ pub(crate) struct Cluster {
     pub(crate) directory: tempfile::TempDir,
     pub(crate) peers: BTreeMap<u64, Peer>,
     places: BTreeMap<u64, SocketAddr>,
+    /// The addresses of the nodes that are behind a proxy.
+    links: BTreeMap<u64, String>,
     tune: fn(&mut RaftOptions),
 }
 
@@ -40,7 +43,13 @@ pub(crate) struct Peer {
 impl Cluster {
     pub(crate) fn new(tune: fn(&mut RaftOptions)) -> Cluster {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        Cluster { directory, peers: BTreeMap::new(), places: BTreeMap::new(), tune }
+        Cluster {
+            directory,
+            peers: BTreeMap::new(),
+            places: BTreeMap::new(),
+            links: BTreeMap::new(),
+            tune,
+        }
     }
 
     /// Starts three voters and waits for a leader.
@@ -60,7 +69,7 @@ impl Cluster {
     }
 
     pub(crate) fn address(&self, id: u64) -> String {
-        format!("http://{}", self.places[&id])
+        self.links.get(&id).cloned().unwrap_or_else(|| format!("http://{}", self.places[&id]))
     }
 
     pub(crate) fn node(&self, id: u64) -> &RaftNode {
@@ -70,6 +79,14 @@ impl Cluster {
     /// Starts a node, at the address that it had before.
     pub(crate) async fn start(&mut self, id: u64) {
         self.start_as(id, "test").await;
+    }
+
+    /// Starts a new node that the others reach at a limited rate.
+    pub(crate) async fn start_behind_slow_link(&mut self, id: u64, bytes_per_s: usize) {
+        let port = atelier_testing::free_ports(1)[0];
+        self.places.insert(id, SocketAddr::from(([127, 0, 0, 1], port)));
+        self.links.insert(id, slow_link_to(&self.address(id), bytes_per_s));
+        self.start(id).await;
     }
 
     /// Starts a node that has stopped at another address.

@@ -8,6 +8,7 @@ mod kill;
 mod moved;
 mod ports;
 mod power;
+mod slow_link;
 mod start;
 mod store;
 mod writer;
