@@ -8,9 +8,13 @@ use atelier_ports::mount::Mount;
 use atelier_ports::tasks;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use rustix::fs::{Access, access};
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The age at which a partial file is taken to be left by a crash.
@@ -28,6 +32,7 @@ pub struct DirectoryBlobs {
     root: PathBuf,
     location: String,
     mount: Mount,
+    was_mount_point: Arc<AtomicBool>,
 }
 
 impl DirectoryBlobs {
@@ -35,7 +40,7 @@ impl DirectoryBlobs {
     pub fn new(root: impl Into<PathBuf>) -> DirectoryBlobs {
         let root: PathBuf = root.into().components().collect();
         let location = format!("file://{}", root.display());
-        DirectoryBlobs { root, location, mount: Mount::default() }
+        DirectoryBlobs { root, location, mount: Mount::default(), was_mount_point: Arc::default() }
     }
 
     /// Runs `work` on the root and the name, on a thread that may block.
@@ -46,18 +51,17 @@ impl DirectoryBlobs {
         work: impl FnOnce(&Path, &str) -> io::Result<T> + Send + 'static,
     ) -> BoxFuture<'a, Result<T, BlobError>> {
         let (root, owned, mount) = (self.root.clone(), name.to_owned(), self.mount.clone());
+        let was_mount_point = self.was_mount_point.clone();
         let work = move || {
             check(&owned)?;
             // A hung mount usually shows here, long before the limit of a large transfer.
             mount.run(&root, TIMEOUT, |root| Ok(root.exists())).map_err(failure)?;
+            check_root(&root, &was_mount_point)?;
+
             let result = work(&root, &owned);
-            // Checked afterwards: without the root, every object would only seem to be missing.
-            match fs::metadata(&root) {
-                Ok(found) if found.is_dir() => result.map_err(failure),
-                Ok(_) => Err((BlobFault::Missing, "not a directory".to_owned())),
-                Err(error) if is_absent(&error) => Err((BlobFault::Missing, error.to_string())),
-                Err(error) => Err(failure(error)),
-            }
+            // If the root has gone meanwhile, an object would only seem to be missing.
+            check_root(&root, &was_mount_point)?;
+            result.map_err(failure)
         };
         Box::pin(async move {
             let limit = TIMEOUT + transfer_time(BLOB_PIECE_BYTES as u64);
@@ -108,6 +112,31 @@ impl BlobStore for DirectoryBlobs {
     fn location(&self) -> &str {
         &self.location
     }
+}
+
+/// Fails if the root is missing, or is the directory that an unmounted file system has left.
+fn check_root(root: &Path, was_mount_point: &AtomicBool) -> Result<(), Failure> {
+    let device = match fs::metadata(root) {
+        Ok(found) if found.is_dir() => found.dev(),
+        Ok(_) => return Err((BlobFault::Missing, "not a directory".to_owned())),
+        Err(error) if is_absent(&error) => return Err((BlobFault::Missing, error.to_string())),
+        Err(error) => return Err(failure(error)),
+    };
+
+    let is_mount_point = device != fs::metadata(root.join("..")).map_err(failure)?.dev();
+    if is_mount_point {
+        was_mount_point.store(true, Ordering::Relaxed);
+    } else if was_mount_point.load(Ordering::Relaxed) {
+        return Err((BlobFault::Missing, "it was unmounted; mount it again".to_owned()));
+    }
+
+    // The only sign for a process that has never seen the file system mounted.
+    let is_read_only = access(root, Access::WRITE_OK).is_err();
+    if is_read_only && fs::read_dir(root).map_err(failure)?.next().is_none() {
+        let detail = "the directory is empty and not writable; mount it, or change its owner";
+        return Err((BlobFault::Denied, detail.to_owned()));
+    }
+    Ok(())
 }
 
 fn put(root: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {

@@ -5,6 +5,7 @@ mod configuration;
 use super::*;
 use atelier_ports::blobs::{BLOB_PIECE_BYTES, BlobError, BlobFault, MemoryBlobs};
 use atelier_testing::Minio;
+use atelier_testing::disk::{Disk, with_own_mounts};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::fs;
@@ -144,6 +145,43 @@ async fn a_missing_directory_is_reported_and_not_created() {
     let root = parent.path().join("unmounted");
     check_fails(&DirectoryBlobs::new(&root), BlobFault::Missing).await;
     assert!(!root.exists());
+}
+
+#[test]
+fn an_unmounted_mount_point_is_not_an_empty_store() {
+    with_own_mounts("tests::an_unmounted_mount_point_is_not_an_empty_store", || {
+        let parent = tempfile::tempdir().expect("a temporary directory");
+        let nas = Disk::mounted(parent.path().join("image"), parent.path().join("nas"), 16 << 20);
+        let store = DirectoryBlobs::new(&nas.place);
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        runtime.block_on(store.put("kept", "x".into())).expect("stored");
+
+        nas.unmount();
+        runtime.block_on(check_fails(&store, BlobFault::Missing));
+        assert_eq!(fs::read_dir(&nas.place).expect("it exists").count(), 0);
+
+        nas.mount();
+        assert_eq!(runtime.block_on(names(&store, "")), ["kept"]);
+    });
+}
+
+#[test]
+fn a_read_only_directory_is_a_store_unless_it_is_empty() {
+    with_own_mounts("tests::a_read_only_directory_is_a_store_unless_it_is_empty", || {
+        let parent = tempfile::tempdir().expect("a temporary directory");
+        let disk = Disk::mounted(parent.path().join("image"), parent.path().join("mnt"), 16 << 20);
+        let [empty, filled] = ["empty", "filled"].map(|name| disk.place.join(name));
+        fs::create_dir(&empty).and_then(|()| fs::create_dir(&filled)).expect("created");
+        fs::write(filled.join("kept"), "x").expect("written");
+
+        // Permissions do not stop root.
+        let mut remount = std::process::Command::new("mount");
+        assert!(remount.args(["-o", "remount,ro"]).arg(&disk.place).status().unwrap().success());
+
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        runtime.block_on(check_fails(&DirectoryBlobs::new(empty), BlobFault::Denied));
+        assert_eq!(runtime.block_on(names(&DirectoryBlobs::new(filled), "")), ["kept"]);
+    });
 }
 
 #[tokio::test]
