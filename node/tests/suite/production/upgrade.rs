@@ -1,5 +1,6 @@
 //! A rolling upgrade of the production layout, from a release that has it. `make upgrade` builds
-//! that release, and names its daemon in `PREVIOUS_DAEMON`.
+//! that release, and names its daemon in `PREVIOUS_DAEMON`. It selects the tests for that release's
+//! kind of workers.
 
 use super::fleet::plain;
 use super::webhooks::{Receiver, delivered};
@@ -12,10 +13,6 @@ use atelier_testing::{Worker, lora};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-fn has_token_workers(daemon: &Path) -> bool {
-    Command::new(daemon).args(["worker", "--help"]).output().unwrap().status.success()
-}
 
 #[test]
 fn mixed_versions_agree_on_the_state_and_the_old_backup_restores() {
@@ -62,11 +59,6 @@ fn a_fleet_of_learners_is_replaced_and_loses_no_job() {
     let Some(daemon) = std::env::var_os("PREVIOUS_DAEMON").map(PathBuf::from) else {
         return atelier_testing::skip("PREVIOUS_DAEMON is not set", "run `make upgrade`");
     };
-    let help = Command::new(&daemon).args(["start", "--help"]).output().unwrap();
-    if !String::from_utf8_lossy(&help.stdout).contains("--ephemeral") || has_token_workers(&daemon)
-    {
-        return println!("the ephemeral workers of this build are not learners");
-    }
     let programs = daemon.parent().map(PathBuf::from);
     let Some(mut cluster) = Production::start_voters_from("127.0.0.1", programs) else { return };
     add_model(&cluster);
@@ -180,9 +172,6 @@ fn the_previous_workers_generate_until_they_are_replaced() {
     let Some(daemon) = std::env::var_os("PREVIOUS_DAEMON").map(PathBuf::from) else {
         return atelier_testing::skip("PREVIOUS_DAEMON is not set", "run `make upgrade`");
     };
-    if !has_token_workers(&daemon) {
-        return println!("this build has no workers that only dial out");
-    }
     let Some(mut fleet) = Fleet::start(&daemon) else { return };
     let Some(receiver) = Receiver::start(&fleet.cluster) else { return };
     let old = fleet.start_workers("old", &daemon);
@@ -218,9 +207,6 @@ fn workers_can_be_replaced_before_the_nodes() {
     let Some(daemon) = std::env::var_os("PREVIOUS_DAEMON").map(PathBuf::from) else {
         return atelier_testing::skip("PREVIOUS_DAEMON is not set", "run `make upgrade`");
     };
-    if !has_token_workers(&daemon) {
-        return println!("this build has no workers that only dial out");
-    }
     let Some(mut fleet) = Fleet::start(&daemon) else { return };
     let new = fleet.start_workers("new", &today());
     let input = fleet.cluster.image(PRIMARY, &fleet.cluster.submit(PRIMARY, &plain("a cat")));
