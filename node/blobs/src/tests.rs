@@ -176,7 +176,8 @@ fn a_read_only_directory_is_a_store_unless_it_is_empty() {
 
         // Permissions do not stop root.
         let mut remount = std::process::Command::new("mount");
-        assert!(remount.args(["-o", "remount,ro"]).arg(&disk.place).status().unwrap().success());
+        remount.args(["-o", "remount,ro"]).arg(&disk.place);
+        assert!(remount.status().expect("mount runs").success());
 
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         runtime.block_on(check_fails(&DirectoryBlobs::new(empty), BlobFault::Denied));
