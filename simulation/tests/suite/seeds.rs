@@ -14,6 +14,7 @@
 //! | one-copy-without-a-quorum | a bug of the product: an ephemeral worker settles for one copy while there is no quorum; its result commits after that holder has died, and the image is lost |
 //! | a-learner-that-got-no-copies | a bug of the product: a sole voter keeps one copy of the images from before its learner joins, while it runs and while it is down |
 //! | a-copy-that-a-slow-link-never-finished | a bug of the product: the copy of a large image times out again and again, although it makes progress |
+//! | an-erased-image-that-was-repaired | a bug of the product: a node wakes up with an old state, and copies an erased image to one that has cleared it |
 //! | workers-that-come-and-go | written by hand: the only engines are on ephemeral workers, which stop and then vanish together |
 //! | a-worker-whose-node-fails | written by hand: during long jobs, a worker loses its node, and then each node fails in turn |
 //! | a-revoked-key-and-a-dishonest-worker | written by hand: the workers' key is replaced while jobs run, and a worker with its own key abuses the leases of the others |

@@ -5,7 +5,7 @@
 //! | covers unfinished jobs | cancels them | |
 //! | covers finished jobs | lists their files, and deletes them | |
 //! | covers no job | | clears its log, its files and the archive, and reports that |
-//! | every member has cleared | finishes it | |
+//! | every member has cleared | finishes it | deletes the copies that have arrived since it cleared |
 //!
 //! Each step follows from the state alone, so a restart or another leader continues it.
 
@@ -120,10 +120,15 @@ impl Eraser {
     }
 
     async fn clear(&self) {
-        let mut scrub = Scrub::default();
+        let (mut scrub, mut watched) = (Scrub::default(), BTreeSet::new());
         loop {
             let begun = self.clock.now();
-            if let Err(error) = self.clear_once(&self.view.state(), &mut scrub).await {
+            let round = async {
+                let state = self.view.state();
+                self.delete_late_copies(&state, &mut watched).await?;
+                self.clear_once(&state, &mut scrub).await
+            };
+            if let Err(error) = round.await {
                 tracing::warn!(%error, "cannot erase data from this node yet; will retry");
                 self.clock.sleep(RETRY).await;
             }
@@ -165,6 +170,21 @@ impl Eraser {
                 self.propose(Command::erase(scope, cleared)).await;
             }
         }
+        Ok(())
+    }
+
+    /// Erases the files of a finished erasure once more. A member that had not yet seen it may have
+    /// repaired one of them onto this node, after this node had cleared it.
+    async fn delete_late_copies(
+        &self,
+        state: &State,
+        watched: &mut BTreeSet<Digest>,
+    ) -> Result<(), ShelfError> {
+        let listed = state.cluster().erasures.values().flat_map(|erasure| erasure.files.iter());
+        let listed = BTreeSet::from_iter(listed.copied());
+
+        let left = self.artifacts.erase(&*watched - &listed).await?;
+        *watched = &listed | &left;
         Ok(())
     }
 
