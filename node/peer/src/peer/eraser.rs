@@ -8,6 +8,7 @@
 //! | every member has cleared | finishes it | deletes the copies that have arrived since it cleared |
 //!
 //! Each step follows from the state alone, so a restart or another leader continues it.
+//! The exception is the deletion of late copies, which a restart leaves to the ordinary collection.
 
 use super::{Shared, Stage};
 use atelier_artifacts::Artifacts;
