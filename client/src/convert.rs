@@ -24,7 +24,7 @@ use crate::types::{
 };
 
 pub(crate) use models::{loras, models};
-pub(crate) use queue::{batch_outcomes, purged, queue_stats};
+pub(crate) use queue::{batch_outcomes, check_outcomes, purged, queue_stats};
 pub(crate) use regions::regions;
 pub(crate) use settings::{author_to_wire, change_to_wire, history, settings, trail};
 

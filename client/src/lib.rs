@@ -39,6 +39,7 @@ mod artifact;
 mod auth;
 mod backups;
 mod balancer;
+mod batch_retry;
 mod batcher;
 mod breaker;
 mod budget;

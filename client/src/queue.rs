@@ -8,7 +8,7 @@ use crate::convert;
 use crate::error::Error;
 use crate::request::JobRequest;
 use crate::service::{ATELIER, AtelierClient};
-use crate::types::{Accepted, Author, BatchOutcome, JobId, Phase, Purged, QueueStats, RefusalKind};
+use crate::types::{Accepted, Author, BatchOutcome, JobId, Phase, Purged, QueueStats};
 
 /// The maximum number of jobs in a batch.
 pub const BATCH_JOBS_MAX: usize = 1_000;
@@ -18,7 +18,7 @@ impl Client {
     ///
     /// Retries with the same ids until it gets a response, so each job is accepted at most once. A
     /// refused job does not affect the others. If the node fails during the batch, the jobs that it
-    /// leaves are submitted one by one, each with a deadline of its own, until one of them fails.
+    /// leaves go to another node, within the same deadline.
     ///
     /// # Errors
     /// - [`Error::Invalid`]: too many jobs; nothing was submitted.
@@ -37,39 +37,7 @@ impl Client {
                 format!("{got} jobs in a batch, expected at most {BATCH_JOBS_MAX}; split it");
             return Err(Error::Invalid { message });
         }
-
-        let mut outcomes = self.batch_with_uploads(requests).await?;
-        Box::pin(self.resubmit_interrupted(requests, &mut outcomes)).await;
-        Ok(outcomes)
-    }
-
-    /// A node that has lost its disk or its leader still responds to a batch, so the request as a
-    /// whole does not move to another node. A single submission does.
-    async fn resubmit_interrupted(&self, requests: &[JobRequest], outcomes: &mut [BatchOutcome]) {
-        for (request, outcome) in requests.iter().zip(outcomes) {
-            let BatchOutcome::Refused(refusal) = outcome else { continue };
-            if !matches!(refusal.kind, RefusalKind::Unknown | RefusalKind::Unavailable) {
-                continue;
-            }
-
-            match self.submit_request(request).await {
-                Ok(accepted) => *outcome = BatchOutcome::Accepted(accepted),
-                Err(error @ (Error::UnknownOutcome { .. } | Error::Malformed { .. })) => {
-                    (refusal.kind, refusal.message) = (RefusalKind::Unknown, error.to_string());
-                    return;
-                }
-                // This attempt changed nothing, so the first outcome is still true.
-                Err(_) => return,
-            }
-        }
-    }
-
-    pub(crate) async fn submit_prepared(
-        &self,
-        request: wire::SubmitBatchRequest,
-    ) -> Result<wire::SubmitBatchReply, Error> {
-        let kind = Kind::Repeatable("submit the batch");
-        self.call(kind, &ATELIER, AtelierClient::submit_batch, request).await
+        self.batch_with_uploads(requests).await
     }
 
     /// Submits a failed job again as a new one. Repeating the request returns the same new job.

@@ -10,11 +10,10 @@ use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use atelier_proto::client::v1 as wire;
-use atelier_proto::client::v1::batch_outcome::Outcome;
 use bytes::Bytes;
 use tonic::Code;
 
+use crate::batch_retry::is_refused;
 use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
@@ -206,8 +205,9 @@ impl Client {
         for request in batch {
             jobs.push(self.prepare(request).await?);
         }
-        let reply = self.submit_prepared(wire::SubmitBatchRequest { jobs }).await?;
-        let not_found: Vec<bool> = reply.outcomes.iter().map(is_not_found).collect();
+        let reply = self.submit_prepared(&jobs).await?;
+        let not_found: Vec<bool> =
+            reply.outcomes.iter().map(|outcome| is_refused(outcome, Code::NotFound)).collect();
         Ok(convert::batch_outcomes(batch, reply)?.into_iter().zip(not_found).collect())
     }
 
@@ -259,10 +259,6 @@ impl Client {
         *image.stored() = (artifact, version + 1);
         Ok(true)
     }
-}
-
-fn is_not_found(outcome: &wire::BatchOutcome) -> bool {
-    matches!(&outcome.outcome, Some(Outcome::Refused(it)) if it.code == Code::NotFound as u32)
 }
 
 fn refusal_of(error: &Error) -> (RefusalKind, String) {

@@ -21,12 +21,17 @@ pub(crate) fn batch_outcomes(
     submissions: &[&JobRequest],
     reply: wire::SubmitBatchReply,
 ) -> Result<Vec<BatchOutcome>, Error> {
-    let (expected, got) = (submissions.len(), reply.outcomes.len());
+    check_outcomes(submissions.len(), reply.outcomes.len())?;
+    let pairs = submissions.iter().zip(reply.outcomes);
+    pairs.map(|(submission, outcome)| batch_outcome(submission.get_job_id(), outcome)).collect()
+}
+
+/// Fails unless a batch's response has an outcome for each job.
+pub(crate) fn check_outcomes(expected: usize, got: usize) -> Result<(), Error> {
     if expected != got {
         return Err(malformed(format!("expected {expected} outcomes, got {got}")));
     }
-    let pairs = submissions.iter().zip(reply.outcomes);
-    pairs.map(|(submission, outcome)| batch_outcome(submission.get_job_id(), outcome)).collect()
+    Ok(())
 }
 
 fn batch_outcome(job: JobId, outcome: wire::BatchOutcome) -> Result<BatchOutcome, Error> {

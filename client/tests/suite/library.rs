@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use atelier_client::{
-    Artifact, ArtifactError, Client, Error, Event, GenerateError, JobId, JobInfo, Lora, OnRepeat,
-    Options, Phase, Repeat, Source, Stage,
+    Artifact, ArtifactError, BatchOutcome, Client, Error, Event, GenerateError, JobId, JobInfo,
+    JobRequest, Lora, OnRepeat, Options, Phase, RefusalKind, Repeat, Source, Stage,
 };
 use atelier_proto::client::v1 as wire;
 use tonic::Code;
@@ -15,6 +15,24 @@ use super::support::{
 
 fn client(peers: &[&Peer], options: Options) -> Client {
     Client::connect(peers.iter().map(|peer| &peer.address), options).unwrap()
+}
+
+#[tokio::test]
+async fn the_interrupted_jobs_of_a_batch_move_on_together_and_share_its_retries() {
+    let (_, peers) = cluster(2);
+    let client = client(&[&peers[0], &peers[1]], Options { retries_max: 1, ..quick() });
+    let unknown = || JobRequest::new("of unknown outcome");
+
+    let outcomes = client.submit_requests(&[unknown(), wanted(), unknown()]).await.unwrap();
+
+    let kinds = outcomes.iter().map(|outcome| match outcome {
+        BatchOutcome::Refused(refusal) => Some(refusal.kind),
+        _ => None,
+    });
+    assert!(kinds.eq([Some(RefusalKind::Unknown), None, Some(RefusalKind::Unknown)]));
+    let mut sizes = [peers[0].calls("submit_batch"), peers[1].calls("submit_batch")];
+    sizes.sort();
+    assert_eq!(sizes, [["2"], ["3"]]);
 }
 
 #[tokio::test]

@@ -110,7 +110,7 @@ fn lines_that_were_accepted_earlier_are_told_apart() {
 fn an_outcome_that_nobody_knows_is_not_called_refused() {
     let (_world, peers) = cluster(1);
     let line = "{\"prompt\": \"of unknown outcome\"}\n";
-    let output = fed(&peers[0], &["job", "submit", "--file", "-", "--timeout", "5s"], line);
+    let output = fed(&peers[0], &["job", "submit", "--file", "-"], line);
     let text = stderr(&output);
     assert_eq!(code(&output), 6, "{text}");
     assert!(text.contains("error: the outcome of 1 of 1 jobs is unknown"), "{text}");

@@ -258,12 +258,6 @@ impl Atelier for Service {
         if self.is_full_for(request.get_ref()) {
             return Err(Status::resource_exhausted(operate::FULL));
         }
-        if let Some(wire::submit_request::Parameters::TextToImage(text)) =
-            &request.get_ref().parameters
-            && text.prompt == operate::UNKNOWN
-        {
-            return Err(Status::deadline_exceeded(operate::UNKNOWN));
-        }
         let reply = self.accept(request.into_inner());
         Self::hang_if(act).await;
         Ok(Response::new(reply))

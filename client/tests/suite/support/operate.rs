@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 
 use super::{World, finished};
 
-/// The prompt of a job whose outcome stays unknown, in a batch and alone.
+/// A prompt of a batch of which nobody knows what became.
 pub(super) const UNKNOWN: &str = "of unknown outcome";
 /// What a batch is told for which there is no room.
 pub(super) const FULL: &str = "the queue is full";
