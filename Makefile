@@ -118,7 +118,7 @@ node/ui/dist/index.html: node/ui/package-lock.json node/ui/index.html node/ui/vi
 		$(shell find node/ui/src -type f ! -name openapi.d.ts 2>/dev/null)
 	@echo "building the web UI"
 	@(cd node/ui && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && npm run --silent build) \
-		|| echo "the web UI could not be built, so atelierd gets the basic one; docs/development.md has what it needs" >&2
+		|| echo "the web UI could not be built, so atelierd gets the basic one; docs/internals/development.md has what it needs" >&2
 
 drill: tools $(PAGE) ## Start two regions and a witness, and rehearse the loss of the primary: make drill FOR=20s
 	@$(BUILD) $(if $(WITH_CUDA),--release,$(QUICK))

@@ -1,6 +1,6 @@
 #cloud-config
 # Turns a Debian or Ubuntu machine with NVIDIA's driver and CUDA libraries into a worker.
-# Replace the token, the package's URL and its SHA-256. See docs/deployment.md.
+# Replace the token, the package's URL and its SHA-256. See docs/reference/services.md.
 write_files:
   - path: /etc/atelier/worker.token
     permissions: "0600"

@@ -1,4 +1,4 @@
-# Three nodes on one Docker host. See docs/deployment.md.
+# Three nodes on one Docker host. See docs/guides/docker.md.
 #
 #   docker compose -f node/deploy/compose.yaml up --build --wait
 #

@@ -1,4 +1,4 @@
-# Three nodes on Kubernetes 1.27 or later. See docs/kubernetes.md for the prerequisites.
+# Three nodes on Kubernetes 1.27 or later. See docs/guides/kubernetes-manifest.md for the prerequisites.
 apiVersion: v1
 kind: Service
 metadata:
@@ -137,7 +137,7 @@ spec:
               # 2Gi for the node, and 8Gi for the text encoder, which stays in host memory on most GPUs. Add 8Gi for each
               # further GPU. Without a GPU, request 2Gi plus what `atelierd plan` reports for the engine.
               memory: 10Gi
-            # With ATELIER_ENGINE_BACKEND above, and an image with CUDA; see docs/kubernetes.md.
+            # With ATELIER_ENGINE_BACKEND above, and an image with CUDA; see docs/guides/docker.md.
             # limits: {nvidia.com/gpu: 1}
           volumeMounts:
             - name: data

@@ -49,7 +49,7 @@ fn print(bytes: &[u8]) -> Result<ExitCode> {
 mod tests {
     use super::*;
 
-    const REFERENCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/atelierd.md");
+    const REFERENCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/atelierd.md");
 
     fn section(command: &mut clap::Command, title: &str) -> String {
         let help = command.render_help().to_string();
@@ -75,6 +75,9 @@ mod tests {
             std::fs::write(REFERENCE, &page).expect("the page is writable");
         }
         let stored = std::fs::read_to_string(REFERENCE).unwrap_or_default();
-        assert!(stored == page, "docs/atelierd.md is stale; run this test with UPDATE_GOLDEN=1");
+        assert!(
+            stored == page,
+            "docs/reference/atelierd.md is stale; run this test with UPDATE_GOLDEN=1"
+        );
     }
 }

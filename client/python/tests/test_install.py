@@ -14,7 +14,8 @@ import atelier_client
 from layout import ROOT
 
 PACKAGE = ROOT / "client/python"
-EXAMPLES = re.findall("```python\n(.*?)```", (ROOT / "docs/python.md").read_text("utf-8"), re.S)
+GUIDE = (ROOT / "docs/guides/python.md").read_text("utf-8")
+EXAMPLES = re.findall("```python\n(.*?)```", GUIDE, re.S)
 
 
 def run(*command, **options):

@@ -81,7 +81,8 @@ def test_an_input_may_be_bytes_an_open_file_or_an_output(studio, client):
 
 
 def test_the_example_of_the_manual_runs(studio, client, tmp_path, monkeypatch):
-    [example] = re.findall("```py\n(.*?)```", (ROOT / "docs/python.md").read_text("utf-8"), re.S)
+    guide = (ROOT / "docs/guides/python.md").read_text("utf-8")
+    [example] = re.findall("```py\n(.*?)```", guide, re.S)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "portrait.json").write_text(json.dumps(inverting()))
     (tmp_path / "photo.png").write_bytes(png("red"))

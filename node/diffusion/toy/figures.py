@@ -1,6 +1,6 @@
-"""Regenerates the pictures and sample inputs of docs/generating-images.md.
+"""Regenerates the pictures and sample inputs of docs/guides/editing-images.md.
 
-Runs that page's own commands, so it needs Pillow, `atelier` on PATH and a running demo.
+Runs the manual's own commands, so it needs Pillow, `atelier` on PATH and a running demo.
 """
 
 import re
@@ -29,9 +29,9 @@ FIGURES = {
 }
 
 
-def run_section(heading: str, directory: Path) -> None:
-    """Runs the first shell block below a heading of the page."""
-    page = (DOCS / "generating-images.md").read_text("utf-8")
+def run_section(guide: str, heading: str, directory: Path) -> None:
+    """Runs the first shell block below a heading of a guide."""
+    page = (DOCS / "guides" / guide).read_text("utf-8")
     block = re.findall(rf"# {heading}\n.*?```sh\n(.*?)```", page, re.DOTALL)[0]
     subprocess.run(["bash", "-ec", block], cwd=directory, check=True)
 
@@ -49,7 +49,7 @@ def write_inputs(directory: Path) -> None:
         "half-cat": half,
     }.items():
         image.save(directory / f"{name}.png")
-        image.save(DOCS / f"{name}.png", optimize=True)
+        image.save(DOCS / "images" / f"{name}.png", optimize=True)
 
 
 def compose(captions: dict[str, str], directory: Path) -> Image.Image:
@@ -70,11 +70,12 @@ def compose(captions: dict[str, str], directory: Path) -> Image.Image:
 def main() -> None:
     with tempfile.TemporaryDirectory() as scratch:
         directory = Path(scratch)
-        run_section("Text to image", directory)
+        run_section("generating-images.md", "Text to image", directory)
         write_inputs(directory)
         for name, (heading, captions) in FIGURES.items():
-            run_section(heading, directory)
-            compose(captions, directory).save(DOCS / f"editing-{name}.png", optimize=True)
+            run_section("editing-images.md", heading, directory)
+            figure = compose(captions, directory)
+            figure.save(DOCS / "images" / f"editing-{name}.png", optimize=True)
 
 
 if __name__ == "__main__":

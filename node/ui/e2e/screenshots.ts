@@ -1,5 +1,5 @@
 /**
- * Writes docs/web-ui*.png from a demo that has no jobs yet: `npm run screenshots`.
+ * Writes docs/images/web-ui*.png from a demo that has no jobs yet: `npm run screenshots`.
  * The last screenshot kills a node, so it needs WORKER_PIDS besides PEERS.
  */
 
@@ -18,7 +18,7 @@ async function save(page: Page, name: string): Promise<void> {
   await page.waitForFunction(() =>
     [...document.images].every((it) => it.complete || it.getBoundingClientRect().left > innerWidth),
   );
-  await page.screenshot({ path: join(import.meta.dirname, "../../../docs", name) });
+  await page.screenshot({ path: join(import.meta.dirname, "../../../docs/images", name) });
 }
 
 test("the manual's screenshots", async ({ page, request }) => {

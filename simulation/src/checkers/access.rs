@@ -2,8 +2,8 @@
 
 use super::ensure;
 
-/// How long a node that is cut off may serve reads (docs/security.md), plus the latency of the
-/// leader's last confirmation.
+/// How long a node that is cut off may serve reads (docs/reference/security.md), plus the
+/// latency of the leader's last confirmation.
 const WINDOW_MS: u64 = 60_000 + 2_000;
 
 /// What one machine has told one caller since its access was withdrawn.

@@ -6,7 +6,7 @@
 //!
 //! | property | promise | source | module |
 //! |---|---|---|---|
-//! | audit | S1 to S9 hold after every command | docs/architecture.md | `audit` |
+//! | audit | S1 to S9 hold after every command | docs/internals/architecture.md | `audit` |
 //! | kept | every job that a client was told of is known at the end, or was forgotten after it ended | I1 | `kept` |
 //! | result | one accepted result a job, which never changes | I2, I5 | `result` |
 //! | fencing | only the newest token ever granted is listened to; tokens strictly rise | I3 | `fencing` |
@@ -14,11 +14,11 @@
 //! | executions | a job is begun at most once a lease, and at most once more than it lost leases | I20 | `executions` |
 //! | cancelled | a job that was cancelled stays so | I10 | `cancelled` |
 //! | idempotency | a key, and an id, has one job | I9 | `idempotency` |
-//! | artifact | a result is the deterministic function of the parameters | docs/guarantees.md | `artifact` |
-//! | backoff | a failed job is given out again only after its release | docs/queue.md | `backoff` |
-//! | order | a snapshot keeps who is served when, and who is in back-off | docs/queue.md | `order` |
+//! | artifact | a result is the deterministic function of the parameters | docs/reference/guarantees.md | `artifact` |
+//! | backoff | a failed job is given out again only after its release | docs/guides/jobs.md | `backoff` |
+//! | order | a snapshot keeps who is served when, and who is in back-off | docs/reference/queue.md | `order` |
 //! | overtaking | an urgent job starts within a bounded number of leases, and a backlog advances | I58 | `overtaking` |
-//! | paused | nothing is given out in a pause | docs/queue.md | `paused` |
+//! | paused | nothing is given out in a pause | docs/guides/jobs.md | `paused` |
 //! | liveness | after the healing every job ends, and a fresh one succeeds | I21 | `liveness` |
 //!
 //! Beside them stand those that judge operations, which both rigs write (`judge_operations`), and
@@ -27,8 +27,8 @@
 //! | property | promise | source | module |
 //! |---|---|---|---|
 //! | linearizable | jobs and settings behave as one copy of each; found by a search that believes no index | Herlihy and Wing (1990), Lowe (2017); I6, I9 | `linear::wgl` |
-//! | linearizable | the same; found by a replay in the order of log indexes, tokens and versions | docs/simulation.md | `linear::witness` |
-//! | harness | both ways find the same | docs/simulation.md | `linear` |
+//! | linearizable | the same; found by a replay in the order of log indexes, tokens and versions | docs/internals/simulation.md | `linear::witness` |
+//! | harness | both ways find the same | docs/internals/simulation.md | `linear` |
 //! | sessions | one process of a peer never answers the past after the present | I7 | `sessions` |
 //! | identity | a new job has the id that it was submitted under | I9 | `identity` |
 //! | watches | a watch is in order, over any number of peers, and ends with the job's end | I8 | `watches` |
@@ -55,7 +55,7 @@
 //! | access | a withdrawn key writes nothing, and reads only within the window | I33 | `access` |
 //! | chat | a response repeats and retracts nothing | I36 | `chat` |
 //!
-//! Ids such as I1 are defined in docs/simulation.md.
+//! Ids such as I1 are defined in docs/internals/simulation.md.
 
 pub(crate) mod access;
 mod artifact;

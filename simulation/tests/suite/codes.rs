@@ -1,4 +1,4 @@
-//! Generates `docs/codes.md` from the catalogs of messages, and checks that the page is current.
+//! Generates `docs/reference/codes.md` from the catalogs of messages, and checks that it is current.
 
 use crate::tidy::{root, sources};
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ unsupported_encoding | 415 | The body is compressed.
 range_not_satisfiable | 416 | The `Range` is outside the file.
 idempotency_conflict | 422 | The idempotency key or job id was used for another request.
 tenant_full | 429 | The tenant's quota is full. See `Retry-After`.
-rate_limited | 429 | The key has reached a [limit](queue.md#limit-a-key). See `Retry-After`.
+rate_limited | 429 | The key has reached a [limit](../guides/tenants.md#limit-a-key). See `Retry-After`.
 overloaded | 429 | The servers of a served model are overloaded.
 headers_too_large | 431 | The headers exceed their limit.
 internal | 500 | The node failed.
@@ -50,7 +50,7 @@ full | 503 | The queue or the image store is full.
 busy | 503 | The node has too many open requests or bytes in transit.
 unavailable | 503 | There is no leader, or the node cannot serve. Retry, or use another node.
 outcome_unknown | 504 | The change may have been applied. Retry with the same id.
-deadline_missed | 504 | The job that the request waited for missed its [deadline](queue.md#deadlines).
+deadline_missed | 504 | The job that the request waited for missed its [deadline](../guides/jobs.md#deadlines).
 ";
 
 /// The warnings of the engine and the state machine, which have no catalog.
@@ -100,7 +100,7 @@ fn the_page_of_codes_is_current() {
         page += &format!("\n## {title}\n");
         page.extend(groups.iter().map(table));
     }
-    let path = root().join("docs/codes.md");
+    let path = root().join("docs/reference/codes.md");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &page).expect("the page can be written");
     }

@@ -24,7 +24,7 @@ fn every_link_and_path_exists() {
 fn a_missing_file_heading_or_path_is_found() {
     let text = "[a](cli.md#exit-codes) [b](absent.md) [c](cli.md#absent) [d](https://example.org) \
                 `client/src/lib.rs` `client/absent.rs` `docs/*.md`";
-    let found = missing(Path::new("docs/cli.md"), text);
+    let found = missing(Path::new("docs/reference/cli.md"), text);
     assert_eq!(found, ["absent.md", "cli.md#absent", "client/absent.rs"]);
 }
 

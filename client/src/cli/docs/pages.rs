@@ -7,11 +7,9 @@ pub(super) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
-/// The path from the root and the text of `README.md`, of the code map and of every page in `docs/`.
+/// The path from the root and the text of `README.md`, the code map and every page below `docs/`.
 pub(super) fn pages() -> Vec<(PathBuf, String)> {
-    let entries = std::fs::read_dir(root().join("docs")).unwrap();
-    let mut paths: Vec<_> =
-        entries.map(|entry| Path::new("docs").join(entry.unwrap().file_name())).collect();
+    let mut paths = files_below(Path::new("docs"));
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
     paths.extend(["README.md".into(), "node/README.md".into()]);
     paths.sort();
@@ -20,6 +18,20 @@ pub(super) fn pages() -> Vec<(PathBuf, String)> {
         (path, text)
     };
     paths.into_iter().map(read).collect()
+}
+
+/// The files in a folder and its subfolders. All paths are relative to the root.
+fn files_below(folder: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(root().join(folder)).unwrap() {
+        let path = folder.join(entry.unwrap().file_name());
+        if root().join(&path).is_dir() {
+            files.extend(files_below(&path));
+        } else {
+            files.push(path);
+        }
+    }
+    files
 }
 
 /// The text outside fenced code blocks.
@@ -41,6 +53,14 @@ pub(super) fn code(page: &str) -> Vec<String> {
 /// The inline code spans of a paragraph.
 pub(super) fn spans(paragraph: &str) -> impl Iterator<Item = String> {
     paragraph.split('`').skip(1).step_by(2).map(|span| span.replace('\n', " "))
+}
+
+#[test]
+fn every_part_of_the_manual_is_read() {
+    let pages = pages();
+    for part in ["docs/guides", "docs/reference", "docs/internals"] {
+        assert!(pages.iter().any(|(path, _)| path.starts_with(part)), "no page in {part}");
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Generates `docs/cli-reference.md` from the command tree, and checks that the file is current.
+//! Generates `docs/reference/cli-reference.md` from the command tree, and checks that it is current.
 
 use clap::{Arg, Command, CommandFactory};
 
@@ -20,7 +20,7 @@ fn the_reference_is_current() {
     let mut command = Args::command();
     command.build();
     let generated = INTRODUCTION.to_owned() + &section(&command, None);
-    let path = root().join("docs/cli-reference.md");
+    let path = root().join("docs/reference/cli-reference.md");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &generated).unwrap();
     }

@@ -13,7 +13,7 @@ use atelier_proto::client::v1::submit_request::Parameters;
 /// Unknown fields that get a warning each; one more names the rest. A job stores 16 warnings.
 const UNKNOWN_FIELDS_MAX: usize = 8;
 
-/// The interface that received a request. `docs/generating-images.md` lists where they differ.
+/// The interface that received a request. `docs/reference/parameters.md` lists where they differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Interface {

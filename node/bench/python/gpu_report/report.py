@@ -1,4 +1,4 @@
-"""Runs the checklist of docs/gpu.md and writes one Markdown file. Called by `make gpu-report`.
+"""Runs the checklist of docs/guides/gpu.md for `make gpu-report`, and writes one Markdown file.
 
 A check that fails does not stop the others. Exits with 1 if any failed.
 """
@@ -23,7 +23,7 @@ def unload_driver(_: Harness) -> Result:
     return Result(NOT_RUN, "It needs root and would end every program that uses the GPU.")
 
 
-# Numbered as in docs/gpu.md.
+# Numbered as in docs/guides/gpu.md.
 CHECKLIST: list[tuple[str, Check]] = [
     ("1. Kernels", engine_checks.kernels),
     ("1. Parity", engine_checks.parity),

@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains how to create the Secrets. The chart creates none.
+# docs/guides/kubernetes.md explains how to create the Secrets. The chart creates none.
 secrets:
   # peer-N.toml, peer-N.pem, peer-N.key and ca.pem. Only voters mount it. Empty: RELEASE-voters.
   voters: ""
@@ -98,7 +98,7 @@ workers:
   extraVolumes: []
   extraVolumeMounts: []
 
-# Pools by name. Each pod has your server and a worker. See docs/kubernetes.md#pools.
+# Pools by name. Each pod has your server and a worker. See docs/guides/kubernetes.md#pools.
 pools: {}
 
 # The Service for clients.
@@ -108,7 +108,7 @@ service:
   ipFamilyPolicy: ""
   annotations: {}
 
-# Object storage, for the voters only. See docs/backup-and-recovery.md.
+# Object storage, for the voters only. See docs/guides/object-storage.md.
 storage:
   # s3://BUCKET/PREFIX. Empty disables it.
   url: ""

@@ -78,7 +78,7 @@ message_catalog! {
     pub assumes_all_up() = "this assumes that every member is up";
     pub fix_add_witness() =
         "give each region one vote and add a witness at a third site; until then, after such a \
-         loss, follow \"Two machines\" in docs/disaster-recovery.md";
+         loss, follow \"Without a third host\" in docs/guides/two-machines.md";
     pub fix_add_engine() = "run an engine in a second region";
 
     // Regions, workers and drills.
@@ -226,7 +226,8 @@ message_catalog! {
     pub fix_close_cluster() =
         "run `atelier key create NAME --role admin`, then with that key `atelier auth anonymous \
          none`";
-    pub fix_tls() = "set `tls.certificate` and `tls.key` on the nodes; see docs/security.md";
+    pub fix_tls() =
+        "set `tls.certificate` and `tls.key` on the nodes; see docs/guides/certificates.md";
     pub fix_replace_key(name) = "create a replacement, then run `atelier key revoke {name}`";
 }
 

@@ -165,7 +165,7 @@ fn the_manual_lists_the_native_routes() {
         let permission = rule.permission.code();
         table += &format!("| `{method} {path}` | {permission} | {} |\n", operation.summary);
     }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/http-api.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/http-routes.md");
     let page = std::fs::read_to_string(path).expect("the page");
     let start = page.find("| Route | Permission |").expect("the table");
     let end = start + page[start..].find("\n\n").expect("its end") + 1;

@@ -1,17 +1,18 @@
-//! Generates `docs/configuration-reference.md`, and checks that the stored page is current.
+//! Generates `docs/reference/configuration-reference.md`, and checks that it is current.
 
 use super::Config;
 use super::fields;
 use atelier_state::settings::{self, KEEP_PREFIX, SettingValue, WEIGHT_PREFIX};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration-reference.md");
+const PAGE: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration-reference.md");
 
 const INTRODUCTION: &str = "# Configuration reference
 
 <!-- Generated from node/peer/src/config/fields/ and node/state/src/settings.rs.
      UPDATE_GOLDEN=1 rewrites it in the tests. -->
 
-[Configuration](operations.md#configuration) explains how to set these.
+[Configuration](../guides/configuration.md) explains how to set these.
 ";
 
 const TABLE: &str = "| Key | Default | Values | Description |\n|---|---|---|---|\n";

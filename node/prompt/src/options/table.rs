@@ -1,4 +1,4 @@
-//! The table of parameters. `docs/development.md` describes how to add a row.
+//! The table of parameters. `docs/internals/development.md` describes how to add a row.
 
 use super::editing::{KIND, LEVEL};
 use super::names::{MASK_AREAS, MASK_CHANNELS, MASK_MODES};

@@ -1,5 +1,5 @@
-//! The Helm chart, installed as `docs/kubernetes.md` describes. The test stands in for KEDA's
-//! operator.
+//! The Helm chart, installed as `docs/guides/kubernetes.md` describes. The test stands in for
+//! KEDA's operator.
 
 use std::fs;
 use std::process::Command;

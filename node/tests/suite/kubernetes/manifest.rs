@@ -1,4 +1,4 @@
-//! `node/deploy/kubernetes.yaml`, applied as `docs/kubernetes.md` describes.
+//! `node/deploy/kubernetes.yaml`, applied as `docs/guides/kubernetes-manifest.md` describes.
 
 use super::control_plane::ControlPlane;
 use super::{admin_client, in_namespace, init, kubelet};

@@ -1,4 +1,4 @@
-//! The rehearsal and the runbook of `docs/backup-and-recovery.md`.
+//! The rehearsal of `docs/guides/backups.md`, and the runbook of `docs/guides/restore.md`.
 
 use super::*;
 use std::collections::BTreeMap;

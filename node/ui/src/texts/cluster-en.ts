@@ -92,7 +92,7 @@ export const clusterEn = {
   backupDirectoryHint: "To back up to the directories now, run",
   backupsNotConfigured: (node: number) => `Node ${node} has no backups configured.`,
   backupsSetup:
-    "Add a bucket to every node's configuration, or a directory to that of two nodes, and restart them. For other providers and encryption, see docs/backup-and-recovery.md.",
+    "Add a bucket to every node's configuration, or a directory to that of two nodes, and restart them. For other providers and encryption, see docs/guides/object-storage.md and docs/guides/backups.md.",
   backupNewest: (age: string) => `The newest complete backup is ${age} old.`,
   backupsNone: "There is no complete backup.",
   backupsFaulty: (count: number) =>

@@ -89,7 +89,7 @@ export const clusterZh: typeof clusterEn = {
   backupDirectoryHint: "要立即备份到目录，请运行",
   backupsNotConfigured: (node) => `节点 ${node} 未配置备份。`,
   backupsSetup:
-    "请在每个节点的配置中添加存储桶，或在两个节点的配置中添加目录，然后重启。其他服务商和加密方式见 docs/backup-and-recovery.md。",
+    "请在每个节点的配置中添加存储桶，或在两个节点的配置中添加目录，然后重启。其他服务商和加密方式见 docs/guides/object-storage.md 和 docs/guides/backups.md。",
   backupNewest: (age) => `最新的完整备份在 ${age} 前。`,
   backupsNone: "没有完整的备份。",
   backupsFaulty: (count) =>

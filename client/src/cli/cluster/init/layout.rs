@@ -140,6 +140,6 @@ impl Layout {
         Err(Failure::new(Exit::Conflict, "there would be two voters")
             .why([why.to_owned()])
             .hints(hints)
-            .hint("the manual has each step, in docs/two-machines.md"))
+            .hint("the manual has each step, in docs/guides/two-machines.md"))
     }
 }

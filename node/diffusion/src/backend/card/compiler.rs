@@ -41,7 +41,7 @@ pub(super) fn check(gpu: &str, capability: Version) -> Result<String, String> {
         tracing::warn!(
             nvrtc = major,
             headers,
-            "NVRTC and the headers in CUDA_PATH are from different CUDA releases; another toolkit's libnvrtc.so may come first (see docs/gpu.md)"
+            "NVRTC and the headers in CUDA_PATH are from different CUDA releases; another toolkit's libnvrtc.so may come first (see docs/guides/gpu.md)"
         );
     }
     Ok(format!("{major}.{minor}"))

@@ -65,7 +65,7 @@ export const cluster: Record<string, string> = {
   region_loss_ends_engines: "无法承受区域 {region} 的故障：{total} 票中剩 {votes} 票，没有剩余槽位",
   assumes_all_up: "此结论假定所有成员都在线",
   fix_add_witness:
-    "请让每个区域各有一票，并在第三个站点添加见证节点；在此之前，发生此类故障后请按 docs/disaster-recovery.md 的“Two machines”一节处理",
+    "请让每个区域各有一票，并在第三个站点添加见证节点；在此之前，发生此类故障后请按 docs/guides/two-machines.zh.md 的“没有第三台主机时”一节处理",
   fix_add_engine: "请在第二个区域运行引擎",
 
   // Regions, workers and drills.
@@ -175,6 +175,6 @@ export const cluster: Record<string, string> = {
   key_expired_at: "密钥 {name} 已于 {time} 过期",
   fix_close_cluster:
     "请运行 `atelier key create NAME --role admin`，再用该密钥运行 `atelier auth anonymous none`",
-  fix_tls: "请在各节点上设置 `tls.certificate` 和 `tls.key`；参见 docs/security.md",
+  fix_tls: "请在各节点上设置 `tls.certificate` 和 `tls.key`；参见 docs/guides/certificates.md",
   fix_replace_key: "请创建替代的密钥，然后运行 `atelier key revoke {name}`",
 };
