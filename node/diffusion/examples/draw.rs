@@ -67,7 +67,7 @@ struct Arguments {
     /// auto, f32, bf16, q8_0 or int8.
     #[arg(long, default_value = "auto")]
     precision: PrecisionChoice,
-    /// Where the text encoder lives, device or host; left out, on the device where it fits.
+    /// Where the text encoder lives, device or host; left out, on the host where it fits.
     #[arg(long)]
     text_encoder: Option<Placement>,
     /// Draws everything this many times, each time from the prompt on, and prints the median of each stage.
@@ -76,6 +76,9 @@ struct Arguments {
     /// Ends with a line of JSON that has every time, in seconds, and the digests of the pictures.
     #[arg(long)]
     json: bool,
+    /// Also runs the sanity check, and writes its image after the VAE's round trip to this PNG.
+    #[arg(long)]
+    sanity_image: Option<PathBuf>,
     /// Where the PNG goes.
     #[arg(short, long)]
     output: PathBuf,
@@ -133,10 +136,28 @@ fn main() -> anyhow::Result<()> {
             println!("{name:<7} {median:>8.3} s");
         }
     }
+    if let Some(path) = &arguments.sanity_image {
+        told["sanity"] = sanity(&model, path)?;
+    }
     if arguments.json {
         println!("{told}");
     }
     Ok(())
+}
+
+fn sanity(model: &AnyPipeline, image_path: &Path) -> anyhow::Result<serde_json::Value> {
+    let check = model.sanity_check(&mut |_| {})?;
+    println!("sanity  direction {:.2}, round trip {:.1} dB", check.direction, check.round_trip_db);
+    if let Some(image) = &check.decoded {
+        std::fs::write(image_path, image.to_png())?;
+    }
+
+    Ok(json!({
+        "direction": check.direction,
+        "round_trip_db": check.round_trip_db,
+        "suspects_transformer": check.suspects_transformer(),
+        "suspects_vae": check.suspects_vae(),
+    }))
 }
 
 fn request(arguments: &Arguments) -> anyhow::Result<Request> {

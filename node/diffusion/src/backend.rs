@@ -30,7 +30,7 @@ use crate::loading::LoadError;
 use crate::lora::{Lora, LoraError};
 use crate::noise::{Purpose, normal};
 use crate::options::{BeginError, Options};
-use crate::pipeline::Pipeline;
+use crate::pipeline::{Pipeline, SanityCheck};
 use crate::plan::{MemoryPlan, Placement};
 use crate::planner::Planner;
 use crate::request::{Request, RequestError};
@@ -156,6 +156,10 @@ trait AnyModel: Send + Sync {
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<Vec<LoadedFile>, ControlNetError>;
     fn controlnet_capacity(&self) -> Option<ControlNetCapacity>;
+    fn sanity_check(
+        &self,
+        progress: &mut dyn FnMut(&'static str),
+    ) -> Result<SanityCheck, RequestError>;
 }
 
 impl<B: Kernels> AnyModel for Pipeline<B> {
@@ -210,6 +214,13 @@ impl<B: Kernels> AnyModel for Pipeline<B> {
     fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
         Pipeline::controlnet_capacity(self)
     }
+
+    fn sanity_check(
+        &self,
+        progress: &mut dyn FnMut(&'static str),
+    ) -> Result<SanityCheck, RequestError> {
+        Pipeline::sanity_check(self, progress)
+    }
 }
 
 /// A model on the device that was chosen.
@@ -225,8 +236,8 @@ pub struct AnyPipeline {
 pub struct LoadSettings {
     /// Which device.
     pub backend: BackendChoice,
-    /// Where the text encoder lives; `None` is on the device where it fits, else on the host. On
-    /// the CPU and on an integrated GPU both places are one.
+    /// Where the text encoder lives. `None` is on the host if it fits there, and then also in the
+    /// device memory that no job needs. On the CPU and on an integrated GPU both places are one.
     pub text_encoder: Option<Placement>,
     /// The device's memory in bytes, where it shall not be looked up.
     pub memory_bytes: Option<u64>,
@@ -323,7 +334,7 @@ impl Device {
 
         // The check compiles kernels, so it runs only where INT8 would be used.
         let wants_int8 =
-            asked == PrecisionChoice::Int8 || setup.as_ref().is_ok_and(|it| it.is_int8);
+            setup.as_ref().map_or(asked, |it| it.formats.main.choice()) == PrecisionChoice::Int8;
         if wants_int8 && !self.passes_int8_check() {
             return Ok(plan(Gpu { has_int8: false, ..gpu }, PrecisionChoice::Auto)?);
         }
@@ -409,8 +420,8 @@ impl AnyPipeline {
     ) -> Result<Self, LoadError> {
         let device = Device::choose(settings.backend)?;
         let setup = device.setup(settings, precision, source)?;
-        let backend = setup.chosen();
-        let is_packed = setup.storage != Storage::Dense;
+        let backend = setup.formats.main.choice();
+        let is_packed = setup.formats.main.storage != Storage::Dense;
         match device {
             Device::Cpu => {
                 let mut kind = format!("{}-{}", std::env::consts::ARCH, host::cpu_level());
@@ -451,7 +462,7 @@ impl AnyPipeline {
         let engine_bytes = setup.plan.device_bytes();
         Ok(Estimate {
             is_gpu: gpu_bytes.is_some(),
-            precision: setup.chosen().to_string(),
+            precision: setup.formats.main.choice().to_string(),
             engine_bytes,
             host_bytes: gpu_bytes.map_or(engine_bytes, |_| setup.host_bytes()),
             available_bytes: gpu_bytes.or(settings.memory_bytes).or(free),
@@ -467,6 +478,7 @@ impl AnyPipeline {
         [backend, kind, device_name]: [&str; 3],
         watch: &mut Watch,
     ) -> Result<Self, LoadError> {
+        let suffix = setup.formats.class_suffix();
         let model = Pipeline::<B>::load_planned(source, device, setup, digests, watch)?;
         let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-8");
         let probe = fingerprint::<B>(device, model.precision.dtype());
@@ -474,7 +486,7 @@ impl AnyPipeline {
             planner: Planner::start(&model, source)?,
             model: Box::new(model),
             device_name: device_name.to_owned(),
-            class: format!("{build}/{backend}/{kind}/{probe}"),
+            class: format!("{build}/{backend}/{kind}{suffix}/{probe}"),
         })
     }
 
@@ -534,6 +546,17 @@ impl AnyPipeline {
     #[must_use]
     pub fn controlnet_capacity(&self) -> Option<ControlNetCapacity> {
         self.model.controlnet_capacity()
+    }
+
+    /// As [`Pipeline::sanity_check`].
+    ///
+    /// # Errors
+    /// As [`Pipeline::sanity_check`].
+    pub fn sanity_check(
+        &self,
+        progress: &mut dyn FnMut(&'static str),
+    ) -> Result<SanityCheck, RequestError> {
+        self.model.sanity_check(progress)
     }
 
     /// As [`Pipeline::adapt`].

@@ -15,10 +15,10 @@ pub use self::error::ControlNetError;
 pub(crate) use self::recognize::tensors;
 use crate::config::TransformerConfig;
 use crate::kernels::Kernels;
-use crate::layout::{Layout, typical_matrix};
+use crate::layout::Layout;
 use crate::pipeline::Pipeline;
 use crate::plan::{WeightBytes, Work, controlled_step_bytes, work_bytes};
-use crate::storage::Storage;
+use crate::storage::{Int8Layers, Storage};
 use crate::transformer::control::{Architecture, LAYERS, ZImageControlNetModel};
 use crate::weights::files::{FileSet, Files};
 use crate::weights::{Digests, Encoding, LoadProgress, LoadedFile, Wanted, Watch, Weights};
@@ -122,8 +122,8 @@ impl<B: Kernels> Pipeline<B> {
         let name = format!("{LAYERS}.0.after_proj.weight");
         let matrix = Wanted { name, shape: vec![dim, dim], is_used: true, stack: None };
         // Beside INT8 the adaLN layers are in Q8_0, which is slightly larger.
-        let quantized = self.control_encoding.clone().or(self.is_int8.then_some(Encoding::Q8_0));
-        let stored = quantized.unwrap_or(Encoding::Bf16);
+        let beside_int8 = (self.int8 == Int8Layers::All).then_some(Encoding::Q8_0);
+        let stored = self.control_encoding.clone().or(beside_int8).unwrap_or(Encoding::Bf16);
         let bytes = self.weight_bytes(vec![matrix], &|_| stored.clone()).transformer;
         Some(ControlNetCapacity {
             available_bytes: self.work_bytes_max?.saturating_sub(work),
@@ -142,7 +142,7 @@ impl<B: Kernels> Pipeline<B> {
             .stored_as(self.storage)
             .quantized_to(self.control_encoding.clone());
         let architecture = recognize::check(&mut weights, &self.config.transformer)?;
-        let weights = if self.is_int8 { weights.in_int8() } else { weights };
+        let weights = weights.in_int8(self.int8);
         let bytes = self.weight_bytes(weights.layout().to_vec(), &|one| weights.keepable(one));
         // A packed model has the GPU's buffer for widened layers in its plan already.
         let has_buffer = self.storage == Storage::Q8_0 || self.control_encoding.is_some();
@@ -186,11 +186,8 @@ fn distinct_bytes<B: Kernels>(nets: &[Arc<Resident<B>>]) -> u64 {
 ///
 /// In 16 bits a ControlNet would take far more memory and time for each block than such a model.
 /// Q6_K has the fast kernels of the K-quants, and less error than any other of them.
-pub(crate) fn encoding_beside<B: Kernels>(
-    transformer: &Weights<B>,
-    config: &TransformerConfig,
-) -> Option<Encoding> {
-    match transformer.keepable(typical_matrix(transformer.layout(), config)?) {
+pub(crate) fn encoding_beside(transformer: Encoding) -> Option<Encoding> {
+    match transformer {
         Encoding::Q2K | Encoding::Q3K | Encoding::Q4K | Encoding::Q5K | Encoding::Q6K => {
             Some(Encoding::Q6K)
         }

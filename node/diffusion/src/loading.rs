@@ -14,13 +14,13 @@ use crate::config::{ConfigError, TextEncoderConfig};
 use crate::controlnet::encoding_beside;
 use crate::isa::check_isa_limit;
 use crate::kernels::Kernels;
-use crate::layout::Layout;
+use crate::layout::{Layout, typical_matrix};
 use crate::pipeline::Pipeline;
 use crate::plan::{Placement, PlanError};
 use crate::preview::Projection;
 use crate::setup::Setup;
 use crate::source::{ModelSource, SourceError};
-use crate::storage::Storage;
+use crate::storage::{Format, Storage};
 use crate::text_encoder::{PlacedTextEncoder, Qwen3Model};
 use crate::tokenizer::TokenizerError;
 use crate::transformer::ZImageTransformer2DModel;
@@ -126,17 +126,21 @@ impl<B: Kernels> Pipeline<B> {
         let (config, tokenizer) = (source.config().clone(), source.tokenizer()?);
         let layout = Layout::of(&config);
         announce(&setup);
-        let Setup { precision, storage, is_int8, plan, .. } = setup;
+        let Setup { formats, plan, .. } = setup;
+        let format @ Format { precision, storage, int8 } = formats.main;
 
         // All headers are judged before the first tensor: what is missing shows at once.
-        let (format, text) = ((precision, storage, is_int8), &layout.text_encoder);
+        let (text_format, text) = (formats.text_encoder, &layout.text_encoder);
         let is_on_host = plan.placement == Placement::Host;
         let is_on_cpu = is_on_host && !B::can_stream();
         // The CPU's kernels for packed weights take activations in F32.
-        let on_cpu =
-            if storage == Storage::Dense { format } else { (Precision::F32, storage, is_int8) };
+        let on_cpu = if storage == Storage::Dense {
+            text_format
+        } else {
+            Format { precision: Precision::F32, ..text_format }
+        };
         let at_device = (!is_on_cpu)
-            .then(|| open::<B>(source, "text_encoder", device, format, text))
+            .then(|| open::<B>(source, "text_encoder", device, text_format, text))
             .transpose()?
             .map(|weights| if is_on_host { weights.on_host() } else { weights });
         let at_host = is_on_cpu
@@ -146,7 +150,9 @@ impl<B: Kernels> Pipeline<B> {
             open::<B>(source, "transformer", device, format, &layout.transformer)?
                 .with_layers_on_host(setup.streamed_layers);
         let mut vae_weights = open::<B>(source, "vae", device, format, &layout.vae)?;
-        let control_encoding = encoding_beside(&transformer_weights, &config.transformer);
+        let typical = typical_matrix(&layout.transformer, &config.transformer);
+        let control_encoding =
+            typical.and_then(|one| encoding_beside(transformer_weights.keepable(one)));
 
         let mut files = Vec::new();
         let places = (at_device, at_host);
@@ -174,7 +180,7 @@ impl<B: Kernels> Pipeline<B> {
             streamed_layers: setup.streamed_layers,
             lora_bytes: 0,
             storage,
-            is_int8,
+            int8,
             control_encoding,
             controlnets: Vec::new(),
             device: device.clone(),
@@ -210,7 +216,7 @@ fn read_text_encoder<B: Kernels>(
 fn announce(setup: &Setup) {
     let plan = &setup.plan;
     tracing::info!(
-        precision = %setup.chosen(),
+        precision = %setup.formats.main.choice(),
         device_bytes = plan.device_bytes(),
         host_bytes = setup.host_bytes(),
         work_bytes_max = setup.work_bytes_max,
@@ -226,7 +232,7 @@ pub(crate) fn open<B: Kernels>(
     source: &ModelSource,
     component: &'static str,
     device: &B::Device,
-    (precision, storage, is_int8): (Precision, Storage, bool),
+    Format { precision, storage, int8 }: Format,
     wanted: &[Wanted],
 ) -> Result<Weights<B>, WeightsError> {
     let files = source.open(component)?;
@@ -240,5 +246,5 @@ pub(crate) fn open<B: Kernels>(
             count: unknown.len(),
         });
     }
-    Ok(if is_int8 { weights.in_int8() } else { weights })
+    Ok(weights.in_int8(int8))
 }

@@ -13,6 +13,7 @@
 mod autoencoding;
 mod begin;
 mod residence;
+mod sanity;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use burn::tensor::backend::Backend;
 use burn::tensor::{DType, Tensor, TensorData};
 
+pub use self::sanity::SanityCheck;
 use crate::autoencoder::AutoencoderKL;
 use crate::config::PipelineConfig;
 use crate::controlnet::Resident;
@@ -31,7 +33,7 @@ use crate::plan::{MemoryPlan, StreamedLayers};
 use crate::preview::{CARD_EDGE, Projection, test_card};
 use crate::request::RequestError;
 use crate::run::{Guidance, Known, Run};
-use crate::storage::Storage;
+use crate::storage::{Int8Layers, Storage};
 use crate::tap::Tap;
 use crate::text_encoder::PlacedTextEncoder;
 use crate::tokenizer::{Tokenizer, Tokens};
@@ -92,8 +94,8 @@ pub struct Pipeline<B: Kernels> {
     /// What the LoRAs that are on take of the device.
     pub(crate) lora_bytes: u64,
     pub(crate) storage: Storage,
-    /// Whether the blocks multiply in INT8, also those of ControlNets.
-    pub(crate) is_int8: bool,
+    /// Which matrices multiply in INT8, also in ControlNets.
+    pub(crate) int8: Int8Layers,
     /// Whether layers of the streamed text encoder stay on the device; see `residence`.
     pub(crate) keeps_text_layers: bool,
     pub(crate) streamed_layers: StreamedLayers,

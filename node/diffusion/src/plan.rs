@@ -16,6 +16,7 @@ use std::str::FromStr;
 
 #[doc(hidden)]
 pub use self::streamed::StreamedLayers;
+pub(crate) use self::streamed::Streaming;
 use self::vae::{Route, VaeWork};
 use crate::autoencoder::Striping;
 use crate::config::PipelineConfig;
@@ -263,18 +264,13 @@ impl MemoryPlan {
 
     /// Whether images of about twice the default edge fit too. Only then is memory spent on
     /// weights that are merely faster or more exact.
-    ///
-    /// The figure is that of earlier releases, so that a machine keeps its precision and its sizes.
     pub(crate) fn has_headroom(
         &self,
         config: &PipelineConfig,
         precision: Precision,
         available: u64,
     ) -> bool {
-        let copies = if precision == Precision::Bf16 { 11 } else { 12 };
-        let pixels: u64 = self.size.into_iter().map(u64::from).product();
-        let finest = pixels * config.autoencoder.block_out_channels[0] as u64 * precision.bytes();
-        let headroom = copies * finest + reserved_bytes(config, precision);
+        let headroom = headroom_bytes(config, precision, self.size);
         !self.is_tiled && self.left_for_work(available) >= headroom.max(self.work)
     }
 
@@ -319,6 +315,16 @@ impl fmt::Display for MemoryPlan {
         writeln!(f, "device        {:>10}", gigabytes(self.device_bytes()))?;
         write!(f, "host          {:>10}  while loading", gigabytes(self.host_bytes()))
     }
+}
+
+/// Returns the memory for an image with about twice the edges of `size`.
+///
+/// The figure is that of earlier releases, so that a machine keeps its precision and its sizes.
+fn headroom_bytes(config: &PipelineConfig, precision: Precision, size: [u32; 2]) -> u64 {
+    let copies = if precision == Precision::Bf16 { 11 } else { 12 };
+    let pixels: u64 = size.into_iter().map(u64::from).product();
+    let finest = pixels * config.autoencoder.block_out_channels[0] as u64 * precision.bytes();
+    copies * finest + reserved_bytes(config, precision)
 }
 
 /// What decides how much memory a picture takes.
@@ -368,6 +374,29 @@ pub(crate) fn routed_work_bytes(
 ) -> u64 {
     let step = step_bytes(config, precision, work, 0) + reserved_bytes(config, precision);
     step.max(VaeWork::new(config, precision, work.size).device_bytes(route))
+}
+
+/// What decides how much memory one pass of a job takes.
+#[derive(Clone, Copy)]
+pub(crate) struct PassWork {
+    pub(crate) work: Work,
+    pub(crate) route: Route,
+    pub(crate) is_controlled: bool,
+    pub(crate) streams_text: bool,
+}
+
+impl PassWork {
+    /// Returns the memory that its largest stage needs beside the weights.
+    pub(crate) fn bytes(self, config: &PipelineConfig, precision: Precision) -> u64 {
+        let mut needed = routed_work_bytes(config, precision, self.work, self.route);
+        if self.is_controlled {
+            needed = needed.max(controlled_step_bytes(config, precision, self.work));
+        }
+        if self.streams_text {
+            needed = needed.max(streaming_bytes(config, precision));
+        }
+        needed
+    }
 }
 
 /// Returns how the autoencoder cuts an image into strips, and the device memory that it then takes.

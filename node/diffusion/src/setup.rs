@@ -13,7 +13,7 @@ use crate::plan::vae::{Budget, VaeWork};
 use crate::plan::{
     MemoryPlan, Placement, PlanError, RUNTIME_BYTES, StreamedLayers, Work, routed_work_bytes,
 };
-use crate::storage::{PrecisionChoice, Storage};
+use crate::storage::{Format, Formats, Int8Layers, PrecisionChoice, Storage};
 use crate::weights::Precision;
 
 /// On a CPU, `auto` keeps a model in F32 if it takes at most this much that way.
@@ -30,11 +30,7 @@ const LOWER_PRECISION: &str = "use --precision auto or q8_0, or a device with mo
 /// Everything that is decided before weights are read.
 #[derive(Debug, Clone)]
 pub(crate) struct Setup {
-    /// The type that the device computes in.
-    pub(crate) precision: Precision,
-    pub(crate) storage: Storage,
-    /// Whether the blocks multiply in INT8; `storage` is then that of the other matrices.
-    pub(crate) is_int8: bool,
+    pub(crate) formats: Formats,
     /// Whether layers of a streamed text encoder may stay in memory that nothing else needs.
     pub(crate) keeps_text_layers: bool,
     pub(crate) streamed_layers: StreamedLayers,
@@ -50,13 +46,12 @@ impl Setup {
     pub(crate) fn dense(config: &PipelineConfig, options: LoadOptions) -> Result<Self, PlanError> {
         let LoadOptions { precision, text_encoder, memory_bytes } = options;
         let layout = Layout::of(config);
+        let formats = Formats::uniform(Format::dense(precision));
         let Some(available) = memory_bytes else {
             let (placement, size) =
                 (text_encoder.unwrap_or_default(), config.autoencoder.sample_size);
             return Ok(Self {
-                precision,
-                storage: Storage::Dense,
-                is_int8: false,
+                formats,
                 keeps_text_layers: false,
                 streamed_layers: StreamedLayers::default(),
                 plan: MemoryPlan::new(config, &layout, precision, placement, [size; 2]),
@@ -65,16 +60,14 @@ impl Setup {
             });
         };
         let plan = MemoryPlan::fit(config, &layout, precision, text_encoder, available)?;
-        Ok(Self::within(precision, Storage::Dense, plan, available))
+        Ok(Self::within(formats, plan, available))
     }
 
-    fn within(precision: Precision, storage: Storage, plan: MemoryPlan, available: u64) -> Self {
+    fn within(formats: Formats, plan: MemoryPlan, available: u64) -> Self {
         let device_bytes = plan.left_for_work(available);
         let budget = Budget { device_bytes, host_bytes: 0 };
         Self {
-            precision,
-            storage,
-            is_int8: false,
+            formats,
             keeps_text_layers: false,
             streamed_layers: StreamedLayers::default(),
             plan,
@@ -86,7 +79,7 @@ impl Setup {
     /// Lets strips that do not fit on a GPU wait in the host, which has `free` bytes.
     pub(crate) fn with_host(mut self, config: &PipelineConfig, free: Option<u64>) -> Self {
         self.budget.host_bytes = free.unwrap_or(u64::MAX).saturating_sub(self.host_bytes());
-        let (precision, size) = (self.precision, self.plan.size);
+        let (precision, size) = (self.formats.main.precision, self.plan.size);
         let route = VaeWork::new(config, precision, size).route(self.budget);
         if self.plan.is_tiled && !route.is_tiled {
             self.plan.work = routed_work_bytes(config, precision, Work::plain(size, false), route);
@@ -102,36 +95,33 @@ impl Setup {
         asked: PrecisionChoice,
         free: Option<u64>,
     ) -> Result<Self, PlanError> {
-        if asked == PrecisionChoice::Auto
-            && survey.is_rotated
-            && let Ok(setup) = Self::for_cpu(survey, settings, PrecisionChoice::Int8, free)
-        {
-            return Ok(setup);
-        }
+        use PrecisionChoice::{Auto, Bf16, F32, Q8_0};
 
-        let is_int8 = asked == PrecisionChoice::Int8;
         let available = settings.memory_bytes.or(free).unwrap_or(u64::MAX / 2);
-        let fit = |storage| {
-            let (weights, place) =
-                (survey.bytes(Precision::F32, storage, is_int8), Some(Placement::Device));
+        let uniform = |choice| Formats::uniform(Format::of(choice, Precision::F32));
+        let mixed = |text| mixed_int8(survey, Format::of(text, Precision::F32));
+        let fit = |formats: Formats| {
+            let (weights, place) = (survey.bytes(formats), Some(Placement::Device));
             MemoryPlan::fit_weights(survey.config, &weights, Precision::F32, place, available)
-                .map_err(|error| PlanError { advice: advice(storage), ..error })
+                .map_err(|error| PlanError { advice: advice(formats.main.storage), ..error })
         };
-        let dense = survey.bytes(Precision::F32, Storage::Dense, false);
+        let has_headroom = |formats| {
+            fit(formats).is_ok_and(|it| it.has_headroom(survey.config, Precision::F32, available))
+        };
+
+        let dense = survey.bytes(uniform(F32));
         let is_small = dense.text_encoder + dense.transformer + dense.vae <= SMALL_BYTES_MAX;
-        let has_headroom =
-            |plan: MemoryPlan| plan.has_headroom(survey.config, Precision::F32, available);
-        let storage = match asked {
-            PrecisionChoice::F32 => Storage::Dense,
-            PrecisionChoice::Auto if is_small && fit(Storage::Dense).is_ok() => Storage::Dense,
-            PrecisionChoice::Bf16 | PrecisionChoice::Int8 => Storage::Narrow,
-            PrecisionChoice::Auto if fit(Storage::Narrow).is_ok_and(has_headroom) => {
-                Storage::Narrow
-            }
-            PrecisionChoice::Auto | PrecisionChoice::Q8_0 => Storage::Q8_0,
+        let formats = match asked {
+            Auto if survey.is_rotated && has_headroom(mixed(Bf16)) => mixed(Bf16),
+            Auto if survey.is_rotated && fit(mixed(Q8_0)).is_ok() => mixed(Q8_0),
+            Auto if is_small && fit(uniform(F32)).is_ok() => uniform(F32),
+            Auto if has_headroom(uniform(Bf16)) => uniform(Bf16),
+            Auto => uniform(Q8_0),
+            asked => uniform(asked),
         };
-        let setup = Self::within(Precision::F32, storage, fit(storage)?, available);
-        if storage == Storage::Dense {
+
+        let setup = Self::within(formats, fit(formats)?, available);
+        if formats.main.storage == Storage::Dense {
             let LoadSettings { text_encoder, memory_bytes, .. } = *settings;
             let options = LoadOptions { precision: Precision::F32, text_encoder, memory_bytes };
             let mut dense = Self { budget: setup.budget, ..Self::dense(survey.config, options)? };
@@ -141,23 +131,22 @@ impl Setup {
             }
             return Ok(dense);
         }
-        Ok(Self { is_int8, ..setup })
+        Ok(setup)
     }
 
     /// Returns the peak in the host of a GPU.
     pub(crate) fn host_bytes(&self) -> u64 {
         self.plan.host_bytes() + self.streamed_layers.bytes
     }
+}
 
-    /// Returns the setting that gives this setup; never `auto`.
-    pub(crate) fn chosen(&self) -> PrecisionChoice {
-        match (self.storage, self.precision) {
-            _ if self.is_int8 => PrecisionChoice::Int8,
-            (Storage::Dense, Precision::F32) => PrecisionChoice::F32,
-            (Storage::Q8_0, _) => PrecisionChoice::Q8_0,
-            _ => PrecisionChoice::Bf16,
-        }
-    }
+/// Returns the formats in which `auto` uses INT8.
+///
+/// Quantisers keep a layer wide because it has very large channels. So do the text encoder's last
+/// layers, which are under 1 % of the arithmetic.
+fn mixed_int8(survey: &Survey, text_encoder: Format) -> Formats {
+    let int8 = if survey.is_rotated { Int8Layers::AsStored } else { Int8Layers::All };
+    Formats { main: Format { storage: Storage::Narrow, int8, ..text_encoder }, text_encoder }
 }
 
 /// What helps when a model does not fit in this storage.

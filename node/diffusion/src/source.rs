@@ -21,6 +21,7 @@ mod schedule;
 mod search;
 mod shapes;
 mod tokenizer;
+mod variant;
 
 use std::path::{Path, PathBuf};
 
@@ -29,8 +30,10 @@ use self::configs::{Described, describe};
 pub use self::error::SourceError;
 use self::error::explain;
 use self::layout::Layout;
+use self::schedule::{Evidence, Schedule};
 pub(crate) use self::tokenizer::COMFYUI_TOKENIZER;
 use self::tokenizer::TokenizerSource;
+pub use self::variant::{Variant, VariantOrigin};
 use crate::config::{
     AutoencoderConfig, ModelIndex, PipelineConfig, TextEncoderConfig, TransformerConfig,
 };
@@ -62,6 +65,8 @@ pub struct ModelSource {
     is_diffusers_directory: bool,
     portable_files: Vec<(String, PathBuf)>,
     config: PipelineConfig,
+    variant: Variant,
+    variant_origin: VariantOrigin,
     /// The files that the configuration comes from.
     config_files: Vec<PathBuf>,
     transformer: FileSet,
@@ -77,10 +82,18 @@ impl ModelSource {
     /// A component is missing, ambiguous, damaged or unsupported.
     /// [`SourceError::NoTokenizer`] means that everything else was found.
     pub fn locate(paths: &ModelPaths) -> Result<Self, LoadError> {
-        Self::resolve(paths).map_err(explain)
+        Self::locate_as(paths, None)
     }
 
-    fn resolve(paths: &ModelPaths) -> Result<Self, LoadError> {
+    /// As [`Self::locate`], with a variant that overrides what the files suggest.
+    ///
+    /// # Errors
+    /// As [`Self::locate`].
+    pub fn locate_as(paths: &ModelPaths, variant: Option<Variant>) -> Result<Self, LoadError> {
+        Self::resolve(paths, variant).map_err(explain)
+    }
+
+    fn resolve(paths: &ModelPaths, variant: Option<Variant>) -> Result<Self, LoadError> {
         let layout = Layout::of(paths)?;
         let mut config_files = Vec::new();
         if layout.is_diffusers {
@@ -88,7 +101,10 @@ impl ModelSource {
             config_files.push(layout.root.join("model_index.json"));
         }
         let (transformer, encoder, vae) = components(paths, &layout)?;
-        let (scheduler, schedule_file) = schedule::find(&transformer, &layout)?;
+
+        let evidence = Evidence::read(&transformer, &layout)?;
+        let (variant, variant_origin) = evidence.variant(variant);
+        let Schedule { config: scheduler, file: schedule_file } = evidence.schedule(variant)?;
         let config = PipelineConfig {
             transformer: transformer.config.clone(),
             text_encoder: encoder.config.clone(),
@@ -103,7 +119,7 @@ impl ModelSource {
                 TokenizerSource::find(&layout, set, &encoder.files, transformer)?
             }
         };
-        let schedule = (&config.scheduler, &*schedule_file);
+        let schedule = (variant, &*schedule_file);
         let portable_files =
             portable::by_component((&transformer, &encoder, &vae), schedule, &tokenizer);
         config_files.extend([schedule_file, transformer.origin, encoder.origin, vae.origin]);
@@ -115,6 +131,8 @@ impl ModelSource {
             is_diffusers_directory: is_standard && paths.tokenizer.is_none(),
             portable_files,
             config,
+            variant,
+            variant_origin,
             config_files,
             transformer,
             text_encoder,
@@ -180,10 +198,22 @@ impl ModelSource {
         &self.portable_files
     }
 
-    /// Whether the schedule is that of a model that was not distilled, which needs guidance.
+    /// Whether the model is Turbo or the base model.
+    #[must_use]
+    pub fn variant(&self) -> Variant {
+        self.variant
+    }
+
+    /// What decided [`Self::variant`].
+    #[must_use]
+    pub fn variant_origin(&self) -> VariantOrigin {
+        self.variant_origin
+    }
+
+    /// Whether the model was not distilled, and so needs guidance.
     #[must_use]
     pub fn is_guided(&self) -> bool {
-        schedule::is_base(&self.config.scheduler)
+        self.variant == Variant::Base
     }
 
     /// Checks the tokenizer and the tensor headers. Reads no weights.

@@ -17,7 +17,8 @@ use crate::weights::{Encoding, Precision, Wanted};
 #[non_exhaustive]
 pub enum PrecisionChoice {
     /// `Int8` for a transformer in rotated INT8, and F32 for a small model on a CPU. Otherwise `Bf16`
-    /// if the model fits that way, else `Int8` on a GPU that is fast in it, else `Q8_0`.
+    /// if the model fits that way, else `Int8` on a GPU that is fast in it, else `Q8_0`. Its `Int8`
+    /// leaves out the text encoder, and the layers that a rotated file keeps wide.
     #[default]
     Auto,
     /// Every weight is widened to F32, quantised ones too.
@@ -62,6 +63,77 @@ pub enum Storage {
     Narrow,
     /// Quantised matrices as in their file, the others in Q8_0.
     Q8_0,
+}
+
+/// Which matrices of a component's blocks multiply in INT8.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Int8Layers {
+    None,
+    /// Those that the file stores for such products.
+    AsStored,
+    All,
+}
+
+/// How one component's weights are kept and multiplied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Format {
+    /// The type that the device computes in.
+    pub(crate) precision: Precision,
+    /// Applies to the matrices that are not in INT8.
+    pub(crate) storage: Storage,
+    pub(crate) int8: Int8Layers,
+}
+
+impl Format {
+    /// Returns the format of a precision that was asked for, on a device that computes in `precision`.
+    pub(crate) fn of(choice: PrecisionChoice, precision: Precision) -> Self {
+        let (precision, storage) = match choice {
+            PrecisionChoice::F32 => (Precision::F32, Storage::Dense),
+            PrecisionChoice::Q8_0 => (precision, Storage::Q8_0),
+            _ => (precision, Storage::Narrow),
+        };
+        let int8 = if choice == PrecisionChoice::Int8 { Int8Layers::All } else { Int8Layers::None };
+        Self { precision, storage, int8 }
+    }
+
+    pub(crate) fn dense(precision: Precision) -> Self {
+        Self { precision, storage: Storage::Dense, int8: Int8Layers::None }
+    }
+
+    /// Returns the setting that is nearest to it; never `auto`.
+    pub(crate) fn choice(self) -> PrecisionChoice {
+        match (self.storage, self.precision) {
+            _ if self.int8 != Int8Layers::None => PrecisionChoice::Int8,
+            (Storage::Dense, Precision::F32) => PrecisionChoice::F32,
+            (Storage::Q8_0, _) => PrecisionChoice::Q8_0,
+            _ => PrecisionChoice::Bf16,
+        }
+    }
+}
+
+/// The formats of a whole model.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Formats {
+    /// That of the transformer, its ControlNets and the VAE.
+    pub(crate) main: Format,
+    pub(crate) text_encoder: Format,
+}
+
+impl Formats {
+    pub(crate) fn uniform(format: Format) -> Self {
+        Self { main: format, text_encoder: format }
+    }
+
+    /// Returns what the determinism class must say beside the precision's name.
+    pub(crate) fn class_suffix(self) -> String {
+        let Self { main, text_encoder } = self;
+        let layers = if main.int8 == Int8Layers::AsStored { "-stored" } else { "" };
+        if text_encoder == main {
+            String::new()
+        } else {
+            format!("{layers}-text-{}", text_encoder.choice())
+        }
+    }
 }
 
 impl Storage {

@@ -173,7 +173,9 @@ impl<B: Kernels> ZImageTransformer2DModel<B> {
     /// As [`Kernels::keep_resident`], for each streamed layer in turn.
     #[doc(hidden)]
     pub fn keep_resident(&self, spare_bytes: &mut u64) {
-        for ZImageTransformerBlock { attention, feed_forward, .. } in &self.layers {
+        // The context refiner comes last, because it runs only once for a prompt.
+        let blocks = self.layers.iter().chain(&self.noise_refiner).chain(&self.context_refiner);
+        for ZImageTransformerBlock { attention, feed_forward, .. } in blocks {
             for linear in
                 [&attention.to_qkv, &attention.to_out_0, &feed_forward.w13, &feed_forward.w2]
             {

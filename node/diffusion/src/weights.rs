@@ -42,7 +42,7 @@ use burn::tensor::{DType, Tensor};
 
 use crate::kernels::Kernels;
 use crate::plan::StreamedLayers;
-use crate::storage::Storage;
+use crate::storage::{Int8Layers, Storage};
 use entries::{Entry, entries};
 use files::Files;
 
@@ -442,15 +442,38 @@ impl<B: Kernels> Weights<B> {
         self.packed.insert(name.clone(), place(matrix, &self.device));
     }
 
-    /// Keeps the blocks' matrices for products in INT8. Call it after [`Self::expect`], with a storage
+    /// Keeps these matrices for products in INT8. Call it after [`Self::expect`], with a storage
     /// that is not dense.
     #[must_use]
-    pub(crate) fn in_int8(self) -> Self {
-        Self { groups: int8::groups(&self.layout, |wanted| self.stored_group(wanted)), ..self }
+    pub(crate) fn in_int8(self, layers: Int8Layers) -> Self {
+        let mut groups = match layers {
+            Int8Layers::None => BTreeMap::new(),
+            _ => int8::groups(&self.layout, |wanted| self.stored_group(wanted)),
+        };
+        if layers == Int8Layers::AsStored {
+            // The parts of a fused layer are a single product, so one wide part keeps all wide.
+            let wide = self.layout.iter().filter(|one| !self.is_stored_for_int8(one));
+            let wide: BTreeSet<&str> = wide.map(Wanted::layer).collect();
+            for one in self.layout.iter().filter(|one| wide.contains(one.layer())) {
+                groups.remove(&one.name);
+            }
+        }
+        Self { groups, ..self }
+    }
+
+    /// Names the matrices that multiply in INT8.
+    pub(crate) fn int8_matrices(&self) -> impl Iterator<Item = &String> {
+        self.groups.keys()
+    }
+
+    /// Whether a file has a matrix in rotated INT8, and allows its inputs in INT8 too.
+    pub(crate) fn is_stored_for_int8(&self, wanted: &Wanted) -> bool {
+        let scaling = self.entries.get(&wanted.name).and_then(|entry| entry.scaling.as_ref().ok());
+        scaling.is_some_and(|it| !it.is_weight_only) && self.stored_group(wanted).is_some()
     }
 
     /// Returns the group size of a matrix that its file has in rotated INT8.
-    pub(crate) fn stored_group(&self, wanted: &Wanted) -> Option<usize> {
+    fn stored_group(&self, wanted: &Wanted) -> Option<usize> {
         let (files, entry) = self.files.as_ref().zip(self.entries.get(&wanted.name))?;
         entry.scaling.as_ref().ok()?.int8_group(&files.stored[entry.stored].encoding)
     }

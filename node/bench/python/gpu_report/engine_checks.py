@@ -102,6 +102,25 @@ def int8(harness: Harness) -> Result:
     return Result(PASSED, summary, f"Class `{engine_class}`.", images)
 
 
+def sanity(harness: Harness) -> Result:
+    decoded = harness.scratch / "round_trip.png"
+    flags = ["--backend", "cuda", "--steps", 1, "--sanity-image", decoded]
+    model = TOY if harness.is_emulated else harness.model
+    check = run(harness.draw_command(model, "sanity", 64, *flags)).json()["sanity"]
+
+    summary = (
+        f"One step points back to the test image with a cosine of {check['direction']:.2f},"
+        f" and the VAE returns it with {check['round_trip_db']:.1f} dB."
+    )
+    images = {"The test image after the VAE": decoded} if decoded.exists() else {}
+    if not (check["suspects_transformer"] or check["suspects_vae"]):
+        return Result(PASSED, summary, images=images)
+
+    summary += " A node would warn, as it must for generated weights."
+    is_generated = not harness.is_emulated and harness.is_generated
+    return Result(verdict(is_generated), summary, images=images)
+
+
 def speed(harness: Harness) -> Result:
     if harness.is_emulated:
         return NOT_TIMED

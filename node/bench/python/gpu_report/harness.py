@@ -56,6 +56,8 @@ class Harness:
     scratch: Path
     is_emulated: bool
     edge: int
+    # Whether the model has random weights.
+    is_generated: bool = False
 
     def draw_command(self, model: Path, name: str, edge: int, *flags: object) -> list[object]:
         """Returns the command that generates `name`.png in the scratch directory."""

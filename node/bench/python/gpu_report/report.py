@@ -29,6 +29,7 @@ CHECKLIST: list[tuple[str, Check]] = [
     ("1. Parity", engine_checks.parity),
     ("2. An image", engine_checks.image),
     ("2. An image in INT8", engine_checks.int8),
+    ("2. The weights' sanity check", engine_checks.sanity),
     ("3. Determinism", engine_checks.determinism),
     ("3. Speed in BF16 and INT8, beside diffusers", engine_checks.speed),
     ("4. The plan, stage by stage", engine_checks.footprint),
@@ -49,12 +50,14 @@ def main() -> None:
     parser.add_argument("--programs", type=Path, required=True, help="has examples/draw")
     parser.add_argument("--output", type=Path, required=True)
     parser.add_argument("--emulated", action="store_true")
+    parser.add_argument("--generated", action="store_true", help="the model has random weights")
     parser.add_argument("--edge", type=int, default=1024, help="of the model's images, in pixels")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as scratch:
         harness = Harness(
             arguments.model, arguments.programs, Path(scratch), arguments.emulated, arguments.edge
         )
+        harness.is_generated = arguments.generated
         results = {title: attempt(title, check, harness) for title, check in CHECKLIST}
         arguments.output.write_text(markdown(harness, results))
     print(f"{tally(results)}\nwrote {arguments.output}")

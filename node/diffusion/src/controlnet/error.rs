@@ -62,7 +62,7 @@ pub enum ControlNetError {
     },
     /// They do not fit into the device's memory; nothing has been read.
     #[error(
-        "the ControlNet weights need {}, the device has {} for them; use a lite ControlNet or fewer LoRAs, or start the node with --precision q8_0",
+        "the ControlNet weights need {}, the device has {} for them; use a lite ControlNet or fewer LoRAs, or start the node with --text-encoder auto and more free host memory, or with --precision q8_0",
         gigabytes(*needed),
         gigabytes(*available)
     )]

@@ -68,7 +68,7 @@ pub enum BeginError {
     },
     /// A pass does not fit beside the model and the resident ControlNets.
     #[error(
-        "an image of this size needs {}, the device has {} beside the model and {} of ControlNets; request a smaller image, use a lite ControlNet, or start the node with --precision q8_0",
+        "an image of this size needs {}, the device has {} beside the model and {} of ControlNets; request a smaller image, use a lite ControlNet, or start the node with --text-encoder auto and more free host memory, or with --precision q8_0",
         gigabytes(*needed),
         gigabytes(*available),
         gigabytes(*resident)

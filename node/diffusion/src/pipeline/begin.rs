@@ -11,7 +11,7 @@ use crate::flow_match::Schedule;
 use crate::kernels::Kernels;
 use crate::noise::{self, Pass, Purpose};
 use crate::options::{BeginError, Control, Noise, Options, Sampler, Scheduler, Upscale};
-use crate::plan::{Placement, Work, controlled_step_bytes, routed_work_bytes, streaming_bytes};
+use crate::plan::{PassWork, Placement, Work};
 use crate::request::{self, Request, RequestError, Source};
 use crate::run::{Known, Run};
 use crate::sampler::Sampling;
@@ -131,7 +131,7 @@ impl<B: Kernels> Pipeline<B> {
         Ok(())
     }
 
-    fn reserve_for(&self, request: &Request, options: &Options) {
+    pub(super) fn reserve_for(&self, request: &Request, options: &Options) {
         let first =
             self.pass_bytes(request, [request.height, request.width], options.control.is_some());
         let second = options.upscale.as_ref().map_or(0, |upscale| {
@@ -142,16 +142,13 @@ impl<B: Kernels> Pipeline<B> {
 
     /// Returns the memory that the largest stage of a pass needs beside the weights.
     fn pass_bytes(&self, request: &Request, size: [u32; 2], is_controlled: bool) -> u64 {
-        let (config, precision) = (&self.config, self.precision);
-        let work = Work { is_guided: request.guidance.is_some(), ..Work::plain(size, false) };
-        let mut needed = routed_work_bytes(config, precision, work, self.route(size));
-        if is_controlled {
-            needed = needed.max(controlled_step_bytes(config, precision, work));
-        }
-        if self.plan.placement == Placement::Host && B::can_stream() {
-            needed = needed.max(streaming_bytes(config, precision));
-        }
-        needed
+        let pass = PassWork {
+            work: Work { is_guided: request.guidance.is_some(), ..Work::plain(size, false) },
+            route: self.route(size),
+            is_controlled,
+            streams_text: self.plan.placement == Placement::Host && B::can_stream(),
+        };
+        pass.bytes(&self.config, self.precision)
     }
 
     fn first_pass(&self, request: &Request, options: &Options) -> Result<Run<'_, B>, RequestError> {
@@ -270,7 +267,7 @@ impl<B: Kernels> Pipeline<B> {
     }
 
     /// The caption of a prompt as a user wrote it.
-    fn prompt(&self, prompt: &str) -> Result<Arc<RefinedCaption<B>>, RequestError> {
+    pub(super) fn prompt(&self, prompt: &str) -> Result<Arc<RefinedCaption<B>>, RequestError> {
         let tokens = self.tokenizer.encode(prompt);
         if tokens.cut > 0 {
             tracing::warn!(cut = tokens.cut, "prompt is longer than 512 tokens and was cut off");

@@ -1,10 +1,21 @@
 //! Chooses the precision on a GPU, and which weights it streams from the host.
+//!
+//! A larger GPU must never fit fewer jobs, although it chooses a wider precision. So weights give
+//! way to jobs: the host keeps the text encoder, and as many of the transformer's layers as it takes
+//! to match a GPU that is just too small for this precision. They stay on the GPU too while no job
+//! needs their memory.
 
-use super::{Setup, Survey, advice};
-use crate::plan::{MemoryPlan, Placement, PlanError, StreamedLayers};
+#[cfg(test)]
+mod tests;
+
+use super::{Setup, Survey, advice, mixed_int8};
+use crate::plan::{MemoryPlan, Placement, PlanError};
 use crate::storage::PrecisionChoice::{self, Auto, Bf16, F32, Int8, Q8_0};
-use crate::storage::Storage;
-use crate::weights::{Precision, Wanted};
+use crate::storage::{Format, Formats};
+use crate::weights::Precision;
+
+/// Host memory that is left to the node and the system by weights that need not be there.
+const HOST_RESERVE_BYTES: u64 = 4_000_000_000;
 
 /// The major compute capabilities on which cuBLAS is clearly faster in INT8 than in BF16. On Hopper
 /// and on the data centres' Blackwell it is reported to be no faster, or slower.
@@ -21,6 +32,18 @@ pub(crate) struct Gpu {
     pub(crate) has_int8: bool,
 }
 
+/// A model, its settings and its host: all that decides a plan, apart from the GPU's memory.
+struct Task<'a> {
+    survey: &'a Survey<'a>,
+    is_integrated: bool,
+    text_encoder: Option<Placement>,
+    host_bytes: u64,
+    /// The formats to try with the whole transformer on the GPU, the best first.
+    resident: Vec<Formats>,
+    /// The formats to try after those; none if the transformer cannot be streamed.
+    streamed: Vec<Formats>,
+}
+
 impl Gpu {
     /// Plans for a model, in a host with `host_free` bytes free.
     pub(crate) fn setup(
@@ -30,173 +53,156 @@ impl Gpu {
         asked: PrecisionChoice,
         host_free: Option<u64>,
     ) -> Result<Setup, PlanError> {
-        let choices = if asked == Auto { self.choices(survey) } else { vec![asked] };
         let host_bytes = host_free.unwrap_or(u64::MAX);
         let text_encoder = if self.is_integrated { Some(Placement::Device) } else { text_encoder };
-        let mut setup =
-            first_fit(&choices, |choice| self.resident(survey, choice, text_encoder, host_bytes));
-        if self.is_integrated {
-            return setup;
-        }
-
         let may_stream = asked != F32 && text_encoder != Some(Placement::Device);
-        if setup.is_err() && may_stream {
-            // Each step copies the streamed layers, so `auto` keeps them small.
-            let choices: &[_] = match asked {
-                Auto if choices.contains(&Int8) => &[Int8, Q8_0],
-                Auto => &[Q8_0],
-                _ => &choices,
-            };
-            setup = first_fit(choices, |choice| self.streamed(survey, choice, host_bytes));
+        let (resident, streamed) = match asked {
+            Auto => self.choices(survey, may_stream),
+            _ => (vec![asked], vec![asked]),
+        };
+
+        let formats = |choice| match choice {
+            Int8 if asked == Auto => self.int8_formats(survey, may_stream, host_bytes),
+            _ => Formats::uniform(Format::of(choice, Precision::Bf16)),
+        };
+        let task = Task {
+            survey,
+            is_integrated: self.is_integrated,
+            text_encoder,
+            host_bytes,
+            resident: resident.into_iter().map(formats).collect(),
+            streamed: streamed.into_iter().filter(|_| may_stream).map(formats).collect(),
+        };
+        let mut setup = task.plan(self.memory_bytes)?;
+        if self.is_integrated {
+            return Ok(setup);
         }
 
-        let mut setup = setup?;
         setup.keeps_text_layers = text_encoder.is_none() && setup.plan.placement == Placement::Host;
         Ok(setup.with_host(survey.config, host_free))
     }
 
-    /// Returns the precisions that `auto` tries, the best first.
-    fn choices(self, survey: &Survey) -> Vec<PrecisionChoice> {
+    /// Returns the precisions that `auto` tries, the best first: without streaming, and then with it.
+    fn choices(
+        self,
+        survey: &Survey,
+        may_stream: bool,
+    ) -> (Vec<PrecisionChoice>, Vec<PrecisionChoice>) {
         if self.has_int8 && survey.is_rotated {
-            return vec![Int8, Bf16, Q8_0];
+            // Q8_0 would round the layers that the file keeps wide.
+            let resident = if may_stream { vec![Int8] } else { vec![Int8, Q8_0] };
+            return (resident, vec![Int8, Q8_0]);
         }
 
+        // Each step copies the streamed layers, so they are kept small.
         let stored = survey.typical_encoding();
         let is_fast = self.has_int8 && FAST_IN_INT8.contains(&self.capability_major);
         let would_grow = stored.block().is_some_and(|(values, bytes)| bytes < values);
         if !is_fast || would_grow {
-            vec![Bf16, Q8_0]
+            (vec![Bf16, Q8_0], vec![Q8_0])
         } else if stored.is_quantized() {
             // Only INT8 rounds such a file a second time.
-            vec![Bf16, Q8_0, Int8]
+            (vec![Bf16, Q8_0, Int8], vec![Int8, Q8_0])
         } else {
-            vec![Bf16, Int8, Q8_0]
+            (vec![Bf16, Int8, Q8_0], vec![Int8, Q8_0])
         }
+    }
+
+    /// Returns `auto`'s INT8, with the text encoder in 16 bits if that takes no memory from jobs.
+    fn int8_formats(self, survey: &Survey, may_stream: bool, host_bytes: u64) -> Formats {
+        let [wide, narrow] =
+            [Bf16, Q8_0].map(|text| mixed_int8(survey, Format::of(text, Precision::Bf16)));
+        let weights = survey.bytes(wide).on_gpu();
+        let available = if may_stream { host_bytes } else { self.memory_bytes };
+        let needed = weights.text_encoder + weights.transformer + 2 * weights.staging;
+        if needed + HOST_RESERVE_BYTES <= available { wide } else { narrow }
+    }
+}
+
+impl Task<'_> {
+    fn plan(&self, gpu_bytes: u64) -> Result<Setup, PlanError> {
+        let setup = match first_fit(&self.resident, |formats| self.fit_resident(formats, gpu_bytes))
+        {
+            Ok(setup) => setup,
+            Err(error) if self.streamed.is_empty() => return Err(error),
+            Err(_) => {
+                let fit = |formats| self.fit_streamed(formats, None, gpu_bytes, self.host_bytes);
+                return first_fit(&self.streamed, fit);
+            }
+        };
+        if self.streamed.is_empty() || setup.plan.placement == Placement::Device {
+            return Ok(setup);
+        }
+
+        let formats = setup.formats;
+        let usual = self.fit_streamed(formats, None, gpu_bytes, self.host_bytes)?;
+        let floor_bytes = self.smaller_gpus_work_bytes(&setup);
+        if usual.work_bytes_max >= Some(floor_bytes) {
+            return Ok(usual);
+        }
+
+        let spare_bytes = self.host_bytes.saturating_sub(HOST_RESERVE_BYTES);
+        let roomier = self.fit_streamed(formats, Some(floor_bytes), gpu_bytes, spare_bytes).ok();
+        Ok(roomier.filter(|it| it.work_bytes_max > usual.work_bytes_max).unwrap_or(usual))
+    }
+
+    /// Returns the memory that `setup` needs for every job of a GPU that is too small for it.
+    fn smaller_gpus_work_bytes(&self, setup: &Setup) -> u64 {
+        let tiled = setup.plan.clone().tiled(self.survey.config, Precision::Bf16);
+        let least_bytes = tiled.device_bytes().min(setup.plan.device_bytes());
+        let Ok(smaller) = self.plan(least_bytes - 1) else { return 0 };
+
+        // ControlNets may fill all of it, and grow with the precision.
+        let growth = self.survey.controlnet_growth(setup.formats, smaller.formats).max(1.0);
+        (smaller.work_bytes_max.unwrap_or(0) as f64 * growth) as u64
     }
 
     /// Plans for the whole transformer on the GPU.
-    fn resident(
-        self,
-        survey: &Survey,
-        choice: PrecisionChoice,
-        text_encoder: Option<Placement>,
-        host_bytes: u64,
-    ) -> Result<Setup, PlanError> {
-        let (precision, storage) = format(choice);
-        let is_int8 = choice == Int8;
-        let weights = survey.bytes(precision, storage, is_int8).on_gpu();
+    fn fit_resident(&self, formats: Formats, gpu_bytes: u64) -> Result<Setup, PlanError> {
+        let Format { precision, storage, .. } = formats.main;
+        let weights = self.survey.bytes(formats).on_gpu();
         let fit = |place| {
-            MemoryPlan::fit_weights(survey.config, &weights, precision, place, self.memory_bytes)
+            MemoryPlan::fit_weights(self.survey.config, &weights, precision, Some(place), gpu_bytes)
         };
 
-        let mut plan = fit(text_encoder).map_err(|error| {
-            let host_would_help = !self.is_integrated && fit(Some(Placement::Host)).is_ok();
+        let mut plan = fit(self.text_encoder.unwrap_or(Placement::Host)).map_err(|error| {
+            let host_would_help = !self.is_integrated && fit(Placement::Host).is_ok();
             if host_would_help { error } else { PlanError { advice: advice(storage), ..error } }
         })?;
-        if plan.placement == Placement::Host && plan.host_bytes() > host_bytes {
-            plan = match fit(Some(Placement::Device)) {
-                Ok(on_device) if text_encoder.is_none() => on_device,
-                _ => return Err(PlanError::of_host(plan.host_bytes(), host_bytes)),
+        if plan.placement == Placement::Host && plan.host_bytes() > self.host_bytes {
+            plan = match fit(Placement::Device) {
+                Ok(on_device) if self.text_encoder.is_none() => on_device,
+                _ => return Err(PlanError::of_host(plan.host_bytes(), self.host_bytes)),
             };
         }
-        Ok(Setup { is_int8, ..Setup::within(precision, storage, plan, self.memory_bytes) })
+        Ok(Setup::within(formats, plan, gpu_bytes))
     }
 
-    /// Plans for the text encoder and a part of the transformer on the host.
-    fn streamed(
-        self,
-        survey: &Survey,
-        choice: PrecisionChoice,
+    /// Plans for the text encoder on the host, and for enough layers there to leave `work_bytes`.
+    fn fit_streamed(
+        &self,
+        formats: Formats,
+        work_bytes: Option<u64>,
+        gpu_bytes: u64,
         host_bytes: u64,
     ) -> Result<Setup, PlanError> {
-        let (precision, storage) = format(choice);
-        let is_int8 = choice == Int8;
-        let stored = |one: &Wanted| survey.encoding(one, is_int8);
-        let (streamed_layers, plan) =
-            StreamedLayers::fit(survey.config, storage, &stored, self.memory_bytes, host_bytes)?;
-        Ok(Setup {
-            is_int8,
-            streamed_layers,
-            ..Setup::within(precision, storage, plan, self.memory_bytes)
-        })
+        let streaming = self.survey.streaming(formats);
+        let work_bytes = work_bytes.unwrap_or(streaming.usual_work_bytes());
+        let (streamed_layers, plan) = streaming.fit(work_bytes, gpu_bytes, host_bytes)?;
+
+        // A GPU with a little more memory streams one layer less, and has only `work_bytes` left.
+        let is_streamed = streamed_layers.count > 0;
+        let excess_bytes = plan.left_for_work(gpu_bytes).saturating_sub(work_bytes);
+        let usable_bytes = if is_streamed { gpu_bytes - excess_bytes } else { gpu_bytes };
+        Ok(Setup { streamed_layers, ..Setup::within(formats, plan, usable_bytes) })
     }
 }
 
-/// Returns the setup of the first precision that fits, or else the error of the last.
+/// Returns the setup of the first formats that fit, or else the error of the last.
 fn first_fit(
-    choices: &[PrecisionChoice],
-    fit: impl Fn(PrecisionChoice) -> Result<Setup, PlanError>,
+    choices: &[Formats],
+    fit: impl Fn(Formats) -> Result<Setup, PlanError>,
 ) -> Result<Setup, PlanError> {
     let (last, better) = choices.split_last().expect("there is a precision to try");
     better.iter().map(|choice| fit(*choice)).find(Result::is_ok).unwrap_or_else(|| fit(*last))
-}
-
-/// Returns the type that a GPU computes in, and how it keeps the matrices that are not in INT8.
-fn format(choice: PrecisionChoice) -> (Precision, Storage) {
-    match choice {
-        F32 => (Precision::F32, Storage::Dense),
-        Q8_0 => (Precision::Bf16, Storage::Q8_0),
-        Auto | Bf16 | Int8 => (Precision::Bf16, Storage::Narrow),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::synthetic::published_config;
-    use crate::weights::Encoding;
-
-    const GB: u64 = 1_000_000_000;
-
-    fn gpu(capability_major: i32, gib: f64) -> Gpu {
-        let memory_bytes = (gib * f64::from(1 << 30)) as u64;
-        Gpu { memory_bytes, is_integrated: false, capability_major, has_int8: true }
-    }
-
-    fn auto(gpu: Gpu, files: Encoding, host_bytes: u64) -> Result<Setup, PlanError> {
-        gpu.setup(&Survey::uniform(&published_config(), files), None, Auto, Some(host_bytes))
-    }
-
-    #[test]
-    fn auto_follows_the_file_the_memory_and_the_compute_capability() {
-        let failed = Gpu { has_int8: false, ..gpu(8, 11.6) };
-        for (gpu, files, precision, is_streamed) in [
-            (gpu(8, 15.5), Encoding::Bf16, Bf16, false),
-            (gpu(8, 11.6), Encoding::Bf16, Int8, false),
-            (gpu(12, 11.6), Encoding::Bf16, Int8, false),
-            (gpu(9, 11.6), Encoding::Bf16, Q8_0, false),
-            (gpu(9, 79.1), Encoding::I8, Int8, false),
-            (failed, Encoding::Bf16, Q8_0, false),
-            (failed, Encoding::I8, Bf16, false),
-            (gpu(8, 11.6), Encoding::Q8_0, Bf16, false),
-            (gpu(8, 7.6), Encoding::Q4K, Bf16, false),
-            (gpu(8, 7.6), Encoding::Bf16, Int8, true),
-            (gpu(8, 7.6), Encoding::Q8_0, Int8, true),
-            (gpu(8, 7.6), Encoding::I8, Int8, true),
-            (gpu(9, 7.6), Encoding::Bf16, Q8_0, true),
-            (gpu(8, 5.6), Encoding::Q6K, Q8_0, true),
-        ] {
-            let setup = auto(gpu, files.clone(), 14 * GB).expect("it fits");
-
-            let chosen = (setup.chosen(), setup.streamed_layers.count > 0);
-            assert_eq!(chosen, (precision, is_streamed), "{files} on {gpu:?}");
-            assert!(setup.plan.device_bytes() <= gpu.memory_bytes && !setup.plan.is_tiled);
-        }
-    }
-
-    #[test]
-    fn a_small_host_streams_fewer_layers_or_is_named_in_the_refusal() {
-        let [large, small, tiny] = [64, 8, 4].map(|gb| auto(gpu(8, 7.6), Encoding::Bf16, gb * GB));
-
-        let [large, small] = [large, small].map(|setup| setup.expect("it fits"));
-        assert!(large.host_bytes() < 10 * GB && small.host_bytes() <= 8 * GB);
-        assert!(small.streamed_layers.count < large.streamed_layers.count);
-        assert!(tiny.expect_err("too small").advice.contains("the host"));
-    }
-
-    #[test]
-    fn an_integrated_gpu_streams_nothing() {
-        let integrated = Gpu { is_integrated: true, ..gpu(8, 11.6) };
-        assert!(auto(integrated, Encoding::Bf16, 64 * GB).is_err());
-    }
 }

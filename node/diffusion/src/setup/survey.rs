@@ -5,23 +5,30 @@ use std::collections::HashMap;
 use burn::backend::flex::{Flex, FlexDevice};
 
 use crate::config::PipelineConfig;
+use crate::controlnet::encoding_beside;
 use crate::layout::{Layout, typical_matrix};
 use crate::loading::{LoadError, open};
-use crate::plan::WeightBytes;
+use crate::plan::{Streaming, WeightBytes};
 use crate::source::ModelSource;
-use crate::storage::Storage;
-use crate::weights::{Encoding, Precision, Wanted, Weights};
+use crate::storage::{Format, Formats, Int8Layers, Storage};
+use crate::weights::{Encoding, Precision, Wanted, int8};
 
 /// What the choice of a precision needs to know of a model.
 pub(crate) struct Survey<'a> {
     pub(super) config: &'a PipelineConfig,
     layout: Layout,
-    /// The format in which each tensor can be kept, by its name.
-    stored: HashMap<String, Encoding>,
-    /// The same when the blocks multiply in INT8.
-    in_int8: HashMap<String, Encoding>,
-    /// Whether the transformer's file is in rotated INT8.
+    tensors: HashMap<String, Tensor>,
+    /// Whether most of the transformer's file is stored for products in INT8.
     pub(super) is_rotated: bool,
+}
+
+/// How one tensor can be kept.
+struct Tensor {
+    /// Its format where it does not multiply in INT8.
+    stored: Encoding,
+    /// The least that makes it multiply in INT8; [`Int8Layers::None`] if nothing does.
+    int8: Int8Layers,
+    is_text_encoder: bool,
 }
 
 impl<'a> Survey<'a> {
@@ -35,56 +42,103 @@ impl<'a> Survey<'a> {
             ("vae", &layout.vae),
         ];
 
-        let mut stored = HashMap::new();
-        let mut in_int8 = HashMap::new();
+        let mut tensors = HashMap::new();
         let mut is_rotated = false;
         for (component, wanted) in components {
-            let format = (Precision::F32, Storage::Dense, false);
-            let weights = open::<Flex>(source, component, &FlexDevice, format, wanted)?;
+            let format = Format::dense(Precision::F32);
+            let mut weights = open::<Flex>(source, component, &FlexDevice, format, wanted)?;
             if let Some(typical) = typical_matrix(wanted, &config.transformer) {
-                is_rotated = weights.stored_group(typical).is_some();
+                is_rotated = weights.is_stored_for_int8(typical);
             }
-            stored.extend(formats(&weights));
-            in_int8.extend(formats(&weights.in_int8()));
+
+            let is_text_encoder = component == "text_encoder";
+            for one in wanted {
+                let (stored, int8) = (weights.keepable(one), Int8Layers::None);
+                tensors.insert(one.name.clone(), Tensor { stored, int8, is_text_encoder });
+            }
+            for layers in [Int8Layers::All, Int8Layers::AsStored] {
+                weights = weights.in_int8(layers);
+                for name in weights.int8_matrices() {
+                    tensors.get_mut(name).expect("it is in the layout").int8 = layers;
+                }
+            }
         }
-        Ok(Self { config, layout, stored, in_int8, is_rotated })
+        Ok(Self { config, layout, tensors, is_rotated })
     }
 
-    /// Describes files that have every tensor in one format.
+    /// Describes files that have every tensor in one format; [`Encoding::I8`] is rotated INT8.
     #[cfg(test)]
     pub(super) fn uniform(config: &'a PipelineConfig, encoding: Encoding) -> Self {
         let layout = Layout::of(config);
         let all = [&layout.text_encoder[..], &layout.transformer, &layout.vae].concat();
-        let stored: HashMap<_, _> =
-            all.iter().map(|one| (one.name.clone(), encoding.clone())).collect();
+        let groups = int8::groups(&all, |_| None);
 
-        let mut in_int8 = stored.clone();
-        let rotated = crate::weights::int8::groups(&all, |_| None);
-        in_int8.extend(rotated.into_keys().map(|name| (name, Encoding::I8)));
-        Self { config, layout, stored, in_int8, is_rotated: encoding == Encoding::I8 }
+        let tensor = |one: &Wanted| {
+            let is_text_encoder = layout.text_encoder.contains(one);
+            let (stored, int8) = match (&encoding, groups.contains_key(&one.name)) {
+                (Encoding::I8, true) if !is_text_encoder => (Encoding::Q8_0, Int8Layers::AsStored),
+                (Encoding::I8, true) => (Encoding::Bf16, Int8Layers::All),
+                (Encoding::I8, false) => (Encoding::Bf16, Int8Layers::None),
+                (_, true) => (encoding.clone(), Int8Layers::All),
+                (_, false) => (encoding.clone(), Int8Layers::None),
+            };
+            (one.name.clone(), Tensor { stored, int8, is_text_encoder })
+        };
+        let tensors = all.iter().map(tensor).collect();
+        Self { config, layout, tensors, is_rotated: encoding == Encoding::I8 }
+    }
+
+    fn typical(&self) -> Option<&Wanted> {
+        typical_matrix(&self.layout.transformer, &self.config.transformer)
     }
 
     /// Returns the format of most of the transformer's file.
     pub(super) fn typical_encoding(&self) -> Encoding {
-        let typical = typical_matrix(&self.layout.transformer, &self.config.transformer);
-        typical.map_or(Encoding::Bf16, |one| self.encoding(one, false))
+        self.typical().map_or(Encoding::Bf16, |one| self.tensors[&one.name].stored.clone())
     }
 
-    pub(super) fn encoding(&self, wanted: &Wanted, is_int8: bool) -> Encoding {
-        let formats = if is_int8 { &self.in_int8 } else { &self.stored };
-        formats[&wanted.name].clone()
+    /// Returns a tensor's format before the storage of `formats.main` is applied.
+    fn encoding(&self, wanted: &Wanted, formats: Formats) -> Encoding {
+        let Tensor { stored, int8, is_text_encoder } = &self.tensors[&wanted.name];
+        let format = if *is_text_encoder { formats.text_encoder } else { formats.main };
+        match (format.int8, int8) {
+            (Int8Layers::All, Int8Layers::All | Int8Layers::AsStored)
+            | (Int8Layers::AsStored, Int8Layers::AsStored) => Encoding::I8,
+            _ if format.storage == Storage::Q8_0 && !stored.is_quantized() => Encoding::Q8_0,
+            _ => stored.clone(),
+        }
     }
 
-    pub(super) fn bytes(
-        &self,
-        precision: Precision,
-        storage: Storage,
-        is_int8: bool,
-    ) -> WeightBytes {
-        WeightBytes::of(&self.layout, precision, storage, &|one| self.encoding(one, is_int8))
+    pub(super) fn bytes(&self, formats: Formats) -> WeightBytes {
+        let Format { precision, storage, .. } = formats.main;
+        WeightBytes::of(&self.layout, precision, storage, &|one| self.encoding(one, formats))
     }
-}
 
-fn formats(weights: &Weights<Flex>) -> impl Iterator<Item = (String, Encoding)> {
-    weights.layout().iter().map(|one| (one.name.clone(), weights.keepable(one)))
+    pub(super) fn streaming(&self, formats: Formats) -> Streaming<'a> {
+        let stored = |one: &Wanted| self.encoding(one, formats);
+        Streaming::new(self.config, &self.layout, formats.main.storage, &stored)
+    }
+
+    /// Returns the GPU memory that a 16-bit ControlNet with these tensors takes beside the model.
+    pub(super) fn controlnet_bytes(&self, tensors: &[Wanted], formats: Formats) -> u64 {
+        let Format { precision, storage, int8 } = formats.main;
+        let beside = self.typical().and_then(|one| encoding_beside(self.encoding(one, formats)));
+        let groups = int8::groups(tensors, |_| None);
+        let stored = |one: &Wanted| match int8 == Int8Layers::All && groups.contains_key(&one.name)
+        {
+            true => Encoding::I8,
+            false => beside.clone().unwrap_or(Encoding::Bf16),
+        };
+
+        let layout =
+            Layout { text_encoder: Vec::new(), transformer: tensors.to_vec(), vae: Vec::new() };
+        WeightBytes::of(&layout, precision, storage, &stored).transformer
+    }
+
+    /// Returns how many times larger a ControlNet is in `formats` than in `other`.
+    pub(super) fn controlnet_growth(&self, formats: Formats, other: Formats) -> f64 {
+        // A ControlNet consists of blocks like the transformer's.
+        let bytes = |formats| self.controlnet_bytes(&self.layout.transformer, formats) as f64;
+        bytes(formats) / bytes(other)
+    }
 }

@@ -17,7 +17,7 @@ pub(super) struct Component {
     pub(super) stem: &'static str,
     /// Its file name in ComfyUI.
     pub(super) example: &'static str,
-    /// The subfolders that are searched for it.
+    /// The subfolders that are searched for it: those of ComfyUI, diffusers, Forge and SwarmUI.
     pub(super) folders: &'static [&'static str],
     /// Its published `config.json`.
     pub(super) published: &'static str,
@@ -29,7 +29,7 @@ pub(super) const TRANSFORMER: Component = Component {
     flag: "--transformer",
     stem: "diffusion_pytorch_model",
     example: "z_image_turbo_bf16.safetensors",
-    folders: &["diffusion_models", "unet", "checkpoints", "transformer"],
+    folders: &["diffusion_models", "unet", "checkpoints", "transformer", "Stable-diffusion"],
     published: published::TRANSFORMER,
 };
 
@@ -49,7 +49,7 @@ pub(super) const VAE: Component = Component {
     flag: "--vae",
     stem: "diffusion_pytorch_model",
     example: "ae.safetensors",
-    folders: &["vae"],
+    folders: &["vae", "VAE"],
     published: published::VAE,
 };
 

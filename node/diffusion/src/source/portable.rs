@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use super::component::{Component, TEXT_ENCODER, TRANSFORMER, VAE};
 use super::configs::Described;
 use super::tokenizer::TokenizerSource;
-use super::{ModelPaths, schedule};
-use crate::config::SchedulerConfig;
+use super::{ModelPaths, Variant, schedule};
 use crate::weights::files::FileSet;
 
 const TOKENIZER: &str = "tokenizer";
@@ -44,12 +43,11 @@ pub(super) fn relative(root: &Path, files: Vec<PathBuf>) -> Vec<Entry> {
 /// The paths of any other layout: one folder for each component.
 pub(super) fn by_component<T, E, V>(
     (transformer, encoder, vae): (&Described<T>, &Described<E>, &Described<V>),
-    (schedule, schedule_file): (&SchedulerConfig, &Path),
+    (variant, schedule_file): (Variant, &Path),
     tokenizer: &TokenizerSource,
 ) -> Vec<Entry> {
     // Without a configuration of the schedule, the file's name selects it.
-    let stem = if schedule::is_base(schedule) { "base" } else { "turbo" };
-    let mut entries = component(&TRANSFORMER, stem, transformer);
+    let mut entries = component(&TRANSFORMER, &variant.to_string(), transformer);
     if schedule_file != transformer.selection.set.path {
         entries.push((format!("{}/{}", TRANSFORMER.name, schedule::FILE), schedule_file.into()));
     }

@@ -1,84 +1,150 @@
-//! The noise schedule of a transformer that is not part of a diffusers directory.
+//! Finds a transformer's noise schedule, and decides its variant.
 //!
-//! Turbo and the base model have the same tensors and differ only in the schedule's shift, so a
-//! single file's name is often the only evidence.
+//! | evidence | variant | origin |
+//! |---|---|---|
+//! | a setting | as set | setting |
+//! | the model's own schedule, or else its name | as that says | schedule, or file name |
+//! | the same, against a schedule beside the file | Turbo | guess |
+//! | only a schedule in its folder or directory | as that says | schedule; guess if it may be another model's |
+//! | none | Turbo | guess |
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use super::component::TRANSFORMER;
 use super::configs::{Described, embedded};
 use super::layout::{Layout, folder_of};
+use super::search;
+use super::variant::{Variant, VariantOrigin, is_de_turbo};
 use crate::config::{SchedulerConfig, TransformerConfig, published, read_json};
 use crate::loading::LoadError;
+use crate::weights::files::{FileSet, Listing};
 
 pub(super) const FILE: &str = "scheduler_config.json";
-const TURBO_SHIFT: f64 = 3.0;
-const BASE_SHIFT: f64 = 6.0;
 
-/// The schedule, and the file that it comes from.
-pub(super) fn find(
-    transformer: &Described<TransformerConfig>,
-    layout: &Layout,
-) -> Result<(SchedulerConfig, PathBuf), LoadError> {
-    let in_root = layout.root.join("scheduler").join(FILE);
-    if transformer.selection.is_standard {
-        return Ok((SchedulerConfig::read(&layout.root)?, in_root));
-    }
-    let path = &transformer.selection.set.path;
-    let beside = folder_of(path).join(FILE);
-    if beside.exists() {
-        return Ok((SchedulerConfig::from_json(read_json(&beside)?, &beside)?, beside));
-    }
-    if let Some(json) = embedded(&transformer.files, path, "scheduler")? {
-        return Ok((SchedulerConfig::from_json(json, path)?, path.clone()));
-    }
-    let named = shift_by_name(&transformer.selection.set.name());
-    let in_own_directory = folder_of(folder_of(path)).join("scheduler").join(FILE);
-    if let Some(file) = [in_own_directory, in_root].into_iter().find(|file| file.exists()) {
-        let config = SchedulerConfig::from_json(read_json(&file)?, &file)?;
-        // The base model's file on top of Turbo's directory, or the reverse.
-        let is_published = [TURBO_SHIFT, BASE_SHIFT].contains(&config.shift);
-        if !is_published || named.is_none_or(|shift| shift == config.shift) {
-            return Ok((config, file));
+/// A schedule, and the file that it comes from.
+pub(super) struct Schedule {
+    pub(super) config: SchedulerConfig,
+    pub(super) file: PathBuf,
+}
+
+/// What the files say about one transformer.
+pub(super) struct Evidence<'a> {
+    set: &'a FileSet,
+    is_standard: bool,
+    /// In the transformer's folder, which other models may share.
+    beside: Option<Schedule>,
+    /// That of its diffusers directory, or embedded in its file.
+    own: Option<Schedule>,
+    /// That of a diffusers directory whose own transformer it may not be.
+    of_directory: Option<Schedule>,
+}
+
+impl<'a> Evidence<'a> {
+    pub(super) fn read(
+        transformer: &'a Described<TransformerConfig>,
+        layout: &Layout,
+    ) -> Result<Self, LoadError> {
+        let (set, is_standard) = (&transformer.selection.set, transformer.selection.is_standard);
+        let mut evidence = Self { set, is_standard, beside: None, own: None, of_directory: None };
+        let in_root = layout.root.join("scheduler").join(FILE);
+        if is_standard {
+            let config = SchedulerConfig::read(&layout.root)?;
+            evidence.own = Some(Schedule { config, file: in_root });
+            return Ok(evidence);
         }
-    }
-    match named {
-        Some(shift) => {
-            let model = if shift == BASE_SHIFT { "Z-Image (base)" } else { "Z-Image-Turbo" };
-            tracing::info!(path = %path.display(), model, shift, "chose the schedule by file name");
+
+        evidence.beside = first_existing([folder_of(&set.path).join(FILE)])?;
+        if let Some(json) = embedded(&transformer.files, &set.path, "scheduler")? {
+            let config = SchedulerConfig::from_json(json, &set.path)?;
+            evidence.own = Some(Schedule { config, file: set.path.clone() });
         }
-        None => tracing::warn!(
-            path = %path.display(),
-            "assuming Z-Image-Turbo; for the base model, put \"base\" in the file name or its {FILE} beside the file"
-        ),
+        if evidence.beside.is_none() && evidence.own.is_none() {
+            evidence.of_directory = first_existing([in_enclosing_directory(&set.path), in_root])?;
+        }
+        Ok(evidence)
     }
-    let mut json = published::json(published::SCHEDULER);
-    json["shift"] = named.unwrap_or(TURBO_SHIFT).into();
-    Ok((SchedulerConfig::from_json(json, path)?, path.clone()))
-}
 
-/// Distilled models have Turbo's shift or less.
-pub(super) fn is_base(schedule: &SchedulerConfig) -> bool {
-    schedule.shift > TURBO_SHIFT
-}
+    /// Decides the variant, and warns of a guess.
+    pub(super) fn variant(&self, setting: Option<Variant>) -> (Variant, VariantOrigin) {
+        if let Some(variant) = setting {
+            return (variant, VariantOrigin::Setting);
+        }
 
-fn shift_by_name(name: &str) -> Option<f64> {
-    let name = name.to_lowercase();
-    if name.contains("turbo") {
-        return Some(TURBO_SHIFT);
+        let (variant, mut origin) = self.weigh();
+        if variant == Variant::Turbo && is_de_turbo(&self.set.path) {
+            origin = VariantOrigin::Guess;
+        }
+
+        let path = self.set.path.display();
+        match origin {
+            VariantOrigin::Guess => tracing::warn!(
+                %path,
+                "guessing that the model's variant is {variant}; set engine.variant (--variant) to turbo or base"
+            ),
+            VariantOrigin::FileName => {
+                tracing::info!(%path, %variant, "chose the variant by file name");
+            }
+            _ => {}
+        }
+        (variant, origin)
     }
-    let is_base = name.replace("based", "").contains("base") || is_plain_z_image(&name);
-    is_base.then_some(BASE_SHIFT)
+
+    fn weigh(&self) -> (Variant, VariantOrigin) {
+        let variant_of = |schedule: &Schedule| Variant::of_schedule(&schedule.config);
+        let stated = match &self.own {
+            Some(own) => Some((variant_of(own), VariantOrigin::Schedule)),
+            None => Variant::of_name(&self.set.name()).map(|it| (it, VariantOrigin::FileName)),
+        };
+        if let Some((variant, origin)) = stated {
+            let conflicts = self.beside.as_ref().is_some_and(|it| variant_of(it) != variant);
+            return if conflicts {
+                (Variant::Turbo, VariantOrigin::Guess)
+            } else {
+                (variant, origin)
+            };
+        }
+
+        let (schedule, is_own) = match (&self.beside, &self.of_directory) {
+            (Some(beside), _) => (beside, !has_neighbour(self.set)),
+            (None, Some(found)) => (found, found.file == in_enclosing_directory(&self.set.path)),
+            (None, None) => return (Variant::Turbo, VariantOrigin::Guess),
+        };
+        (variant_of(schedule), if is_own { VariantOrigin::Schedule } else { VariantOrigin::Guess })
+    }
+
+    /// Returns the nearest schedule that is not the other variant's, or else the published one.
+    pub(super) fn schedule(self, variant: Variant) -> Result<Schedule, LoadError> {
+        // A diffusers directory does not load without its schedule, so that stays among its files.
+        let own = self.own.as_ref().filter(|_| self.is_standard);
+        let file = own.map_or(&self.set.path, |own| &own.file).clone();
+
+        let mut found = [self.beside, self.own, self.of_directory].into_iter().flatten();
+        if let Some(schedule) = found.find(|schedule| !variant.rejects(&schedule.config)) {
+            return Ok(schedule);
+        }
+
+        let mut json = published::json(published::SCHEDULER);
+        json["shift"] = variant.shift().into();
+        Ok(Schedule { config: SchedulerConfig::from_json(json, &file)?, file })
+    }
 }
 
-/// The base model is published as "Z-Image" plus a format, as in `z_image_bf16.safetensors`.
-fn is_plain_z_image(name: &str) -> bool {
-    const NUMBERED: [&str; 8] = ["bf", "fp", "f", "q", "int", "nvfp", "e", ""];
-    const WORDS: [&str; 11] =
-        ["", "k", "s", "m", "l", "scaled", "mixed", "convrot", "safetensors", "sft", "gguf"];
-    let is_format = |word: &str| match word.find(|c: char| c.is_ascii_digit()) {
-        Some(digit) => NUMBERED.contains(&&word[..digit]),
-        None => WORDS.contains(&word),
+fn first_existing(files: impl IntoIterator<Item = PathBuf>) -> Result<Option<Schedule>, LoadError> {
+    let Some(file) = files.into_iter().find(|file| file.exists()) else { return Ok(None) };
+    Ok(Some(Schedule { config: SchedulerConfig::from_json(read_json(&file)?, &file)?, file }))
+}
+
+/// Returns where the schedule is if the transformer's folder is part of a diffusers directory.
+fn in_enclosing_directory(transformer: &Path) -> PathBuf {
+    folder_of(folder_of(transformer)).join("scheduler").join(FILE)
+}
+
+/// Whether the transformer's folder holds another transformer.
+fn has_neighbour(set: &FileSet) -> bool {
+    let is_neighbour = |other: &FileSet| {
+        other.path != set.path
+            && !other.is_numbered_shard()
+            && search::contains(&TRANSFORMER, other)
     };
-    let rest = ["z_image", "z-image", "zimage"].iter().find_map(|start| name.strip_prefix(start));
-    rest.is_some_and(|rest| rest.split(['_', '-', '.']).all(is_format))
+    Listing::read(folder_of(&set.path)).is_ok_and(|listing| listing.sets.iter().any(is_neighbour))
 }

@@ -14,6 +14,7 @@ use super::nvfp4::Nvfp4;
 use super::packed::Scales;
 
 const NVFP4: &str = "nvfp4";
+const WEIGHT_ONLY: &str = "full_precision_matrix_mult";
 /// Formats in which a weight is its stored values times its scales.
 const FORMATS: [&str; 7] = [
     NVFP4,
@@ -33,7 +34,7 @@ const FIELDS: [&str; 8] = [
     "per_row",
     "orig_dtype",
     "orig_shape",
-    "full_precision_matrix_mult",
+    WEIGHT_ONLY,
 ];
 const ROTATION_DEFAULT: u64 = 256;
 /// The largest group of a rotation; the loader's tasks are multiples of it.
@@ -47,6 +48,8 @@ pub(super) struct Scaling {
     pub(super) rotation: Option<usize>,
     /// Set for a tensor in NVFP4, which has neither of the above.
     pub(super) nvfp4: Option<Nvfp4>,
+    /// Whether the file asks that its inputs are not quantised.
+    pub(super) is_weight_only: bool,
     /// Values in a row.
     columns: usize,
 }
@@ -119,6 +122,7 @@ impl<'a> Companions<'a> {
             let mut is_nvfp4 = false;
             if let Some(description) = self.description(layer)? {
                 is_nvfp4 = description.get("format").is_some_and(|format| format == NVFP4);
+                scaling.is_weight_only = description.get(WEIGHT_ONLY).is_some_and(|it| it == true);
                 scaling.rotation = rotation(description, shape[1])?;
             }
 

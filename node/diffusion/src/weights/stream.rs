@@ -375,7 +375,7 @@ mod tests {
         let name = "layers.0.a.weight".to_owned();
         let wanted = Wanted { name: name.clone(), shape: vec![8, 64], is_used: true, stack: None };
         weights.expect(&[wanted]).expect("it is there");
-        let mut weights = weights.in_int8();
+        let mut weights = weights.in_int8(crate::storage::Int8Layers::All);
         weights.stream(&mut Watch { progress: &mut |_| {}, bytes: None }).expect("finite values");
 
         let Ok(crate::kernels::flex::Matrix::Packed(parts)) =

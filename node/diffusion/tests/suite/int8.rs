@@ -107,3 +107,50 @@ fn the_parts_of_a_fused_layer_may_be_stored_in_different_formats() {
         assert!(error < 0.04, "{error}");
     }
 }
+
+/// A rotated file that keeps its noise refiner wide, where one channel of the values is `gain` times
+/// larger. The next layer undoes that, so the model's function is the same.
+fn with_wide_refiner(gain: f32, is_weight_only: bool) -> Copy {
+    rewritten(|layer, shape @ [rows, columns], mut values| {
+        if layer.starts_with("noise_refiner") {
+            if layer.ends_with(".qkv") {
+                values[(rows - 1) * columns..].iter_mut().for_each(|value| *value *= gain);
+            } else if layer.ends_with(".out") {
+                values.chunks_mut(columns).for_each(|row| row[columns - 1] /= gain);
+            }
+            return Some(vec![as_f32(&format!("{layer}.weight"), &shape, &values)]);
+        }
+
+        let mut tensors = in_int8(layer, shape, 16, codes(shape), &[1.0 / 512.0]);
+        let format = json!({
+            "format": "int8_tensorwise",
+            "convrot": true,
+            "convrot_groupsize": 16,
+            "full_precision_matrix_mult": is_weight_only && layer.starts_with("layers.0."),
+        });
+        tensors[2] = described(layer, &format);
+        (columns % 16 == 0).then_some(tensors)
+    })
+}
+
+#[test]
+fn auto_rounds_neither_what_a_rotated_file_keeps_wide_nor_the_text_encoder() {
+    let file = with_wide_refiner(4096.0, false);
+
+    let [auto, named, half] = [Auto, Int8, Bf16].map(|precision| load(&file.path(""), precision));
+    assert!(auto.class().contains("/flex-int8/") && auto.class() != named.class());
+    assert_eq!(auto.plan().text_encoder, half.plan().text_encoder);
+
+    let exact = latents(&file, F32);
+    let [auto, named] = [Auto, Int8].map(|precision| distance(&latents(&file, precision), &exact));
+    assert!(auto < 0.04 && named > 3.0 * auto, "{auto}, {named}");
+}
+
+#[test]
+fn only_auto_follows_a_files_request_for_a_product_in_full_precision() {
+    let [plain, marked] =
+        [false, true].map(|is_weight_only| with_wide_refiner(1.0, is_weight_only));
+
+    assert!(latents(&marked, Auto) != latents(&plain, Auto));
+    assert!(latents(&marked, Int8) == latents(&plain, Int8));
+}

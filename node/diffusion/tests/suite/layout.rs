@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use atelier_diffusion::autoencoder::AutoencoderKL;
 use atelier_diffusion::config::{AutoencoderConfig, TextEncoderConfig, TransformerConfig};
+use atelier_diffusion::synthetic;
 use atelier_diffusion::text_encoder::Qwen3Model;
 use atelier_diffusion::transformer::ZImageTransformer2DModel;
-use atelier_diffusion::weights::{Wanted, Weights};
+use atelier_diffusion::weights::{Precision, Wanted, Weights};
 use burn::backend::flex::{Flex, FlexDevice};
+use md5::{Digest, Md5};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -73,6 +75,33 @@ fn the_text_encoder_has_4_022_468_096_parameters() {
     let mut weights = Weights::<Flex>::imagined("text_encoder", &FlexDevice);
     Qwen3Model::load(&mut weights, &config).expect("imagined weights are all there");
     compare("text_encoder", &weights, 398, 4_022_468_096);
+}
+
+/// DiffSynth-Studio recognises the published files by the MD5 of their tensors' names and shapes.
+/// The hashes are those of its `diffsynth/configs/model_configs.py`.
+#[test]
+fn the_generated_checkpoint_has_the_names_and_shapes_of_the_published_files() {
+    let layout = atelier_diffusion::layout::Layout::of(&synthetic::published_config());
+
+    let hashes = synthetic::components(&layout, Precision::F32).map(|(component, _, _, shards)| {
+        let mut keys = Vec::new();
+        for Wanted { name, shape, .. } in shards.into_iter().flat_map(|shard| shard.tensors) {
+            let shape: Vec<_> = shape.iter().map(usize::to_string).collect();
+            keys.extend([format!("{name}:{}", shape.join("_")), name]);
+        }
+        keys.sort();
+        let hash = u128::from_be_bytes(Md5::digest(keys.join(",")).into());
+        (component, hash)
+    });
+
+    assert_eq!(
+        hashes,
+        [
+            ("text_encoder", 0x0f050f62a88876fea6eae0a18dac5a2e),
+            ("transformer", 0xfc3a8a1247fe185ce116ccbe0e426c28),
+            ("vae", 0x1aafa3cc91716fb6b300cc1cd51b85a3),
+        ]
+    );
 }
 
 #[test]

@@ -155,6 +155,28 @@ fn published_widths_get_the_published_settings_and_the_name_gives_the_shift() {
 }
 
 #[test]
+fn the_model_folders_of_forge_and_swarmui_are_found() {
+    for folders in
+        [["Stable-diffusion", "text_encoder", "VAE"], ["diffusion_models", "clip", "VAE/Flux"]]
+    {
+        let tree = comfyui(&recipe(&SMALL), None);
+        let expected = image(&model(tree.path()));
+        let models = tree.path().join("other/Models");
+        for (file, folder) in [TRANSFORMER, ENCODER, VAE].into_iter().zip(folders) {
+            let (from, folder) = (tree.path().join(file), models.join(folder));
+            fs::create_dir_all(&folder).expect("a folder");
+            fs::copy(&from, folder.join(from.file_name().expect("a name"))).expect("a copy");
+        }
+
+        let tokenizer = Some(tree.path().join("comfy/text_encoders/qwen25_tokenizer"));
+        let transformer = models.join(folders[0]).join("z_image_turbo_fp32.safetensors");
+        for path in [models, transformer] {
+            assert!(image(&ModelPaths { tokenizer: tokenizer.clone(), ..model(path) }) == expected);
+        }
+    }
+}
+
+#[test]
 fn accidents_in_a_diffusers_directory_load_or_name_their_cause() {
     let copy = Copy::new();
     let (expected, paths) = (copy.picture(), model(copy.path("")));

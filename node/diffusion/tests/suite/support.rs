@@ -42,8 +42,13 @@ pub(crate) struct Copy {
 
 impl Copy {
     pub(crate) fn new() -> Self {
+        Self::of(&golden().join("pipeline"))
+    }
+
+    /// A copy of another model.
+    pub(crate) fn of(model: &Path) -> Self {
         let folder = TempDir::new().expect("a temporary folder");
-        copy_folder(&golden().join("pipeline"), folder.path());
+        copy_folder(model, folder.path());
         Self { folder }
     }
 

@@ -1,4 +1,4 @@
-"""Three nodes on loopback, each in its own memory cgroup."""
+"""Nodes on loopback: a single one, or three that each have their own memory cgroup."""
 
 import contextlib
 import json
@@ -24,9 +24,8 @@ SETTINGS = ["jobs.checkpoint_steps=1", "jobs.lease_ms=15000", f"engine.silence_m
 
 
 @dataclass(frozen=True)
-class Node:
+class Endpoint:
     process: subprocess.Popen[bytes]
-    memory: cgroup.Cgroup
     http_port: int
 
     def request(self, path: str, body: bytes | None = None, **headers: str) -> HTTPResponse:
@@ -58,16 +57,35 @@ class Node:
             time.sleep(0.5)
 
 
+@dataclass(frozen=True)
+class Node(Endpoint):
+    memory: cgroup.Cgroup
+
+
+@contextlib.contextmanager
+def single_node(programs: Path, model: Path) -> Iterator[Endpoint]:
+    """Yields a cluster of one node, once its engine is ready. Its data is beside the model."""
+    port = next(free_http_ports())
+    command = [programs / "atelierd", "start", f"--model={model}", "--backend=cpu"]
+    command += [f"--http=127.0.0.1:{port}", f"--grpc=127.0.0.1:{port + 1}"]
+    command += [f"--data={model.parent / 'data'}", "--log=warn"]
+    with subprocess.Popen(command, env=node_environment()) as process:
+        try:
+            node = Endpoint(process, port)
+            node.wait_until_ready()
+            yield node
+        finally:
+            process.kill()
+
+
 @contextlib.contextmanager
 def start(
     programs: Path, model: Path, directory: Path, limit_bytes: int
 ) -> Iterator[dict[int, Node]]:
     """Yields the nodes by id, once their engines are ready. Their logs are in `directory`."""
-    # A node serves HTTP one port below gRPC.
-    http = dict(zip(NODES, (port for port in PORTS[::2] if is_free(port) and is_free(port + 1))))
+    http = dict(zip(NODES, free_http_ports()))
     urls = [f"http://127.0.0.1:{port + 1}" for port in http.values()]
-    # The nodes would take the caller's ATELIER_ variables as settings.
-    environment = {key: value for key, value in os.environ.items() if "ATELIER_" not in key}
+    environment = node_environment()
     # Each thread has scratch memory, so a limit holds only for a known number of them.
     environment["RAYON_NUM_THREADS"] = "2"
     init = [programs / "atelier", "cluster", "init", "trained", *urls]
@@ -92,10 +110,20 @@ def start(
             )
             stack.enter_context(process)
             stack.callback(process.kill)
-            nodes[number] = Node(process, memory, http[number])
+            nodes[number] = Node(process, http[number], memory)
         for node in nodes.values():
             node.wait_until_ready()
         yield nodes
+
+
+def node_environment() -> dict[str, str]:
+    """A node would take the caller's ATELIER_ variables as settings."""
+    return {key: value for key, value in os.environ.items() if "ATELIER_" not in key}
+
+
+def free_http_ports() -> Iterator[int]:
+    """A node serves HTTP one port below gRPC."""
+    return (port for port in PORTS[::2] if is_free(port) and is_free(port + 1))
 
 
 def is_free(port: int) -> bool:

@@ -1,0 +1,184 @@
+use rayon::prelude::*;
+
+use super::*;
+use crate::controlnet::tensors;
+use crate::plan::vae::{Budget, VaeWork};
+use crate::plan::{PassWork, Work};
+use crate::storage::Int8Layers;
+use crate::synthetic::published_config;
+use crate::transformer::control::{Architecture, Version};
+use crate::weights::Encoding;
+
+const GB: u64 = 1_000_000_000;
+
+fn gpu(capability_major: i32, gib: f64) -> Gpu {
+    let memory_bytes = (gib * f64::from(1 << 30)) as u64;
+    Gpu { memory_bytes, is_integrated: false, capability_major, has_int8: true }
+}
+
+fn auto(gpu: Gpu, files: Encoding, host_bytes: u64) -> Result<Setup, PlanError> {
+    gpu.setup(&Survey::uniform(&published_config(), files), None, Auto, Some(host_bytes))
+}
+
+#[test]
+fn auto_follows_the_file_the_memory_and_the_compute_capability() {
+    let failed = Gpu { has_int8: false, ..gpu(8, 11.6) };
+    for (gpu, files, precision, is_streamed) in [
+        (gpu(8, 15.5), Encoding::Bf16, Bf16, true),
+        (gpu(8, 31.3), Encoding::Bf16, Bf16, false),
+        (gpu(8, 11.6), Encoding::Bf16, Int8, false),
+        (gpu(12, 11.6), Encoding::Bf16, Int8, false),
+        (gpu(9, 11.6), Encoding::Bf16, Q8_0, false),
+        (gpu(9, 79.1), Encoding::I8, Int8, false),
+        (failed, Encoding::Bf16, Q8_0, false),
+        (failed, Encoding::I8, Bf16, false),
+        (gpu(8, 11.6), Encoding::Q8_0, Bf16, false),
+        (gpu(8, 7.6), Encoding::Q4K, Bf16, false),
+        (gpu(8, 7.6), Encoding::Bf16, Int8, true),
+        (gpu(8, 7.6), Encoding::Q8_0, Int8, true),
+        (gpu(8, 7.6), Encoding::I8, Int8, true),
+        (gpu(9, 7.6), Encoding::Bf16, Q8_0, true),
+        (gpu(8, 5.6), Encoding::Q6K, Q8_0, true),
+    ] {
+        let setup = auto(gpu, files.clone(), 14 * GB).expect("it fits");
+
+        let chosen = (setup.formats.main.choice(), setup.streamed_layers.count > 0);
+        assert_eq!(chosen, (precision, is_streamed), "{files} on {gpu:?}");
+        assert!(setup.plan.device_bytes() <= gpu.memory_bytes && !setup.plan.is_tiled);
+    }
+}
+
+#[test]
+fn a_small_host_streams_fewer_layers_or_is_named_in_the_refusal() {
+    let [large, small, tiny] = [14, 8, 4].map(|gb| auto(gpu(8, 7.6), Encoding::Bf16, gb * GB));
+
+    let [large, small] = [large, small].map(|setup| setup.expect("it fits"));
+    assert!(large.host_bytes() < 10 * GB && small.host_bytes() <= 8 * GB);
+    assert!(small.streamed_layers.count < large.streamed_layers.count);
+    assert!(tiny.expect_err("too small").advice.contains("the host"));
+}
+
+#[test]
+fn an_integrated_gpu_streams_nothing() {
+    let integrated = Gpu { is_integrated: true, ..gpu(8, 11.6) };
+    assert!(auto(integrated, Encoding::Bf16, 64 * GB).is_err());
+}
+
+#[test]
+fn autos_int8_rounds_neither_the_text_encoder_nor_what_a_rotated_file_keeps_wide() {
+    for (files, host_gb, layers, text_encoder) in [
+        (Encoding::I8, 64, Int8Layers::AsStored, Bf16),
+        (Encoding::I8, 14, Int8Layers::AsStored, Q8_0),
+        (Encoding::Bf16, 64, Int8Layers::All, Bf16),
+        (Encoding::Bf16, 14, Int8Layers::All, Q8_0),
+    ] {
+        let formats = auto(gpu(8, 11.6), files, host_gb * GB).expect("it fits").formats;
+        assert_eq!((formats.main.int8, formats.text_encoder.choice()), (layers, text_encoder));
+    }
+}
+
+/// The published ControlNets: lite, 1.0 and 2.1.
+const CONTROLNETS: [Architecture; 3] = [
+    Architecture { version: Version::V2_1, layers: 3 },
+    Architecture { version: Version::V1, layers: 6 },
+    Architecture { version: Version::V2_1, layers: 15 },
+];
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Job {
+    edge: u32,
+    is_guided: bool,
+    /// Indexes into [`CONTROLNETS`], one for each pass.
+    controlnets: [Option<usize>; 2],
+    lora_bytes: u64,
+}
+
+fn jobs() -> Vec<Job> {
+    let nets = [None, Some(0), Some(1), Some(2)];
+    let mut jobs = Vec::new();
+    for edge in (512..=2048).step_by(256) {
+        for (first, second) in (0..4).flat_map(|first| (0..=first).map(move |it| (first, it))) {
+            for (is_guided, lora_bytes) in [(false, 0), (true, 0), (false, GB / 2), (true, 2 * GB)]
+            {
+                let controlnets = [nets[first], nets[second]];
+                jobs.push(Job { edge, is_guided, controlnets, lora_bytes });
+            }
+        }
+    }
+    jobs
+}
+
+/// Returns those of `jobs` that a pipeline with this setup accepts.
+fn accepted(survey: &Survey, setup: &Setup, jobs: &[Job]) -> Vec<Job> {
+    let (config, precision) = (survey.config, setup.formats.main.precision);
+    let net_bytes = CONTROLNETS
+        .map(|net| survey.controlnet_bytes(&tensors(&config.transformer, net), setup.formats));
+
+    let fits = |job: &&Job| {
+        let nets = job.controlnets.iter().flatten();
+        let adapters = job.lora_bytes + nets.map(|net| net_bytes[*net]).sum::<u64>();
+        let device_bytes = setup.budget.device_bytes.saturating_sub(adapters);
+        let size = [job.edge; 2];
+        let pass = PassWork {
+            work: Work { is_guided: job.is_guided, ..Work::plain(size, false) },
+            route: VaeWork::new(config, precision, size)
+                .route(Budget { device_bytes, ..setup.budget }),
+            is_controlled: job.controlnets[0].is_some(),
+            streams_text: setup.plan.placement == Placement::Host,
+        };
+        Some(adapters + pass.bytes(config, precision)) <= setup.work_bytes_max
+    };
+    jobs.iter().filter(fits).copied().collect()
+}
+
+#[test]
+fn more_memory_never_fits_fewer_jobs() {
+    let (config, jobs) = (published_config(), jobs());
+    // Every choice is made below 28 GB. The step is shorter than a layer, and prime to its size.
+    let sizes = (7_500..28_000).step_by(131).chain((28_000..=80_000).step_by(4_000));
+    let cases = [
+        (Encoding::Bf16, 8, Auto, 28),
+        (Encoding::Bf16, 9, Auto, 64),
+        (Encoding::Q8_0, 8, Auto, 14),
+        (Encoding::Q4K, 8, Auto, 8),
+        (Encoding::I8, 12, Auto, 14),
+        (Encoding::Bf16, 8, Bf16, 14),
+        (Encoding::Bf16, 8, Int8, 8),
+    ];
+
+    cases.into_par_iter().for_each(|(files, capability, asked, host_gb)| {
+        let survey = Survey::uniform(&config, files.clone());
+        let mut before = Vec::new();
+        for megabytes in sizes.clone() {
+            let gpu = Gpu { memory_bytes: megabytes * 1_000_000, ..gpu(capability, 0.0) };
+            let setup = gpu.setup(&survey, None, asked, Some(host_gb * GB));
+            let now = setup.as_ref().map_or(Vec::new(), |setup| accepted(&survey, setup, &jobs));
+
+            let case = format!("{files} as {asked} on {gpu:?}, host of {host_gb} GB");
+            assert_eq!(before.iter().find(|job| !now.contains(job)), None, "{case}");
+            if let Ok(setup) = setup {
+                assert!(setup.plan.device_bytes() <= gpu.memory_bytes, "{case}");
+                assert!(setup.host_bytes() <= host_gb * GB, "{case}");
+            }
+            before = now;
+        }
+        assert_eq!(before.len(), jobs.len(), "80 GB fit every job");
+    });
+}
+
+#[test]
+fn a_gpu_of_24_gb_runs_the_published_controlnets_and_the_largest_guided_image() {
+    let config = published_config();
+    let survey = Survey::uniform(&config, Encoding::Bf16);
+    let plain = Job { edge: 1024, is_guided: false, controlnets: [None; 2], lora_bytes: 0 };
+    let jobs = [
+        Job { controlnets: [Some(1), None], ..plain },
+        Job { controlnets: [Some(2), None], ..plain },
+        Job { edge: 2048, is_guided: true, ..plain },
+    ];
+
+    let setup = gpu(8, 23.1).setup(&survey, None, Auto, Some(14 * GB)).expect("it fits");
+
+    assert_eq!(setup.formats.main.choice(), Bf16);
+    assert_eq!(accepted(&survey, &setup, &jobs), jobs);
+}
