@@ -17,10 +17,13 @@ use crate::controlnets::{self, CONTROLNETS, ControlNetEntry, check_controlnet_na
 use crate::convert;
 use crate::error::Error;
 use crate::models::{MODELS, check_level, check_lora_name, check_version_name};
-use crate::service::TooOld;
+use crate::service::{self, TooOld};
 use crate::types::{Author, LoraEntry, ModelVersion, Models};
 use local_file::{LocalFile, hash_all};
 use transfer::Upload;
+
+/// The feature level from which a version has the variant that it was added with.
+const VARIANT_LEVEL: u32 = 27;
 
 /// Pieces that are being read, hashed or sent at a time; the others wait.
 const PIECES_IN_FLIGHT: usize = 4;
@@ -100,11 +103,34 @@ impl Client {
         family: &str,
         files: &[(String, PathBuf)],
         author: &Author,
+        on_progress: impl FnMut(UploadProgress),
+    ) -> Result<Models, UploadError> {
+        self.add_model_with_origin(name, family, None, files, author, on_progress).await
+    }
+
+    /// As [`Self::add_model`], and records what decided the variant, which `family` states.
+    ///
+    /// `atelierd files` prints the `variant_origin` too.
+    ///
+    /// # Errors
+    /// As [`Self::add_model`]. The origin `setting` needs feature level 27.
+    pub async fn add_model_with_origin(
+        &self,
+        name: &str,
+        family: &str,
+        variant_origin: Option<&str>,
+        files: &[(String, PathBuf)],
+        author: &Author,
         mut on_progress: impl FnMut(UploadProgress),
     ) -> Result<Models, UploadError> {
         check_version_name(name)?;
         let models = self.models().await?;
-        check_level(self.settled_level(models.features).await?)?;
+        let level = self.settled_level(models.features).await?;
+        check_level(level)?;
+        if variant_origin == Some("setting") {
+            // An older node would accept the version, and then read another variant from its files.
+            service::check_level("choosing a version's variant needs", VARIANT_LEVEL, level)?;
+        }
         let namesake = models.versions.iter().find(|version| version.name == name);
 
         let mut local = Vec::new();
@@ -128,6 +154,7 @@ impl Client {
                 })
                 .collect(),
             author: Some(convert::author_to_wire(author)),
+            variant_origin: variant_origin.unwrap_or_default().to_owned(),
         };
         let upload = Upload::new(self, hashed, on_progress);
         let reply = upload.run("add the model", &MODELS, ModelsClient::add_model, request).await?;

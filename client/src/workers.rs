@@ -41,6 +41,9 @@ pub struct EphemeralWorker {
     pub fault: Option<String>,
     /// Why it computes on the CPU beside a GPU, and the remedy.
     pub cpu_fallback: Option<String>,
+    /// What its self-test suspects of giving wrong images: `transformer`, `vae` or
+    /// `transformer_and_vae`.
+    pub self_test_warning: Option<String>,
     /// The name of its first GPU.
     pub gpu: Option<String>,
     /// The temperature of its GPU.
@@ -161,6 +164,7 @@ fn worker(mut member: wire::Member) -> Result<Option<EphemeralWorker>, Error> {
     let (report, celsius) = (member.worker.take().unwrap_or_default(), member.celsius);
     let pool = (!member.protocol.is_empty()).then(|| member.serves.clone());
     let cpu_fallback = member.cpu_fallback.take().unwrap_or_default();
+    let self_test_warning = member.self_test_warning.take().map(|warning| warning.cause);
     let member = convert::member(member)?;
     let filled = |text: String| Some(text).filter(|text| !text.is_empty());
     let host = member.address.split_once("://").map_or(&*member.address, |(_, host)| host);
@@ -171,6 +175,7 @@ fn worker(mut member: wire::Member) -> Result<Option<EphemeralWorker>, Error> {
         engine_state: filled(report.engine),
         fault: filled(report.detail),
         cpu_fallback: filled(cpu_fallback.message),
+        self_test_warning,
         gpu: filled(report.gpu),
         celsius,
         restarts: report.restarts,

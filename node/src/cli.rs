@@ -3,7 +3,8 @@
 
 use anyhow::{Context, Result};
 use atelier_diffusion::backend::HostShare;
-use atelier_diffusion::{BackendChoice, ModelPaths, Placement, PrecisionChoice};
+use atelier_diffusion::{BackendChoice, ModelPaths, Placement, PrecisionChoice, Variant};
+use atelier_engine::process::STORED_VARIANT;
 use atelier_peer::config::{HubId, Setting, Sources, read_text_file};
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
@@ -211,6 +212,9 @@ struct ModelFlags {
     /// A tokenizer.json, instead of the model's (engine.tokenizer).
     #[arg(long, value_name = "PATH|ID")]
     tokenizer: Option<String>,
+    /// Whether the model is Turbo or the base model: auto, turbo or base (engine.variant).
+    #[arg(long, value_name = "NAME")]
+    variant: Option<String>,
     /// How weights are stored in memory: auto, f32, bf16, q8_0 or int8 (engine.precision).
     #[arg(long, value_name = "TYPE")]
     precision: Option<String>,
@@ -321,6 +325,9 @@ pub(crate) struct PathFlags {
     /// A tokenizer.json, instead of the model's.
     #[arg(long, value_name = "PATH|ID")]
     tokenizer: Option<PathBuf>,
+    /// Whether the model is turbo or base. The default is what its files suggest.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) variant: Option<Variant>,
 }
 
 #[derive(Debug, Args)]
@@ -339,13 +346,16 @@ pub(crate) struct Engine {
     /// Load a version from a node's store, instead of --model and the component flags.
     #[arg(long, value_name = "DIR")]
     pub(crate) stored: Option<PathBuf>,
+    /// The variant that is recorded with that version.
+    #[arg(long, hide = true, env = STORED_VARIANT)]
+    pub(crate) stored_variant: Option<Variant>,
     /// How weights are stored in memory: auto, f32, bf16, q8_0 or int8.
     #[arg(long, value_name = "TYPE", default_value = "auto")]
     pub(crate) precision: PrecisionChoice,
     /// Compute backend: auto, cpu or cuda.
     #[arg(long, value_name = "NAME", default_value = "auto")]
     pub(crate) backend: BackendChoice,
-    /// Where to keep the text encoder: device or host. The default is the device if it fits.
+    /// Where to keep the text encoder: device or host. The default is the host if it fits.
     #[arg(long, value_name = "PLACE")]
     pub(crate) text_encoder: Option<Placement>,
     /// This engine's share of the host's memory, which a node with several engines assigns.
@@ -450,6 +460,7 @@ impl ModelFlags {
             ("--text-encoder-file", "engine.text_encoder_file", &self.text_encoder_file),
             ("--vae", "engine.vae", &self.vae),
             ("--tokenizer", "engine.tokenizer", &self.tokenizer),
+            ("--variant", "engine.variant", &self.variant),
             ("--precision", "engine.precision", &self.precision),
             ("--backend", "engine.backend", &self.backend),
             ("--text-encoder", "engine.text_encoder", &self.text_encoder),

@@ -55,7 +55,7 @@ fn download_model(
     progress: Progress,
 ) -> Result<Option<HubError>, HubError> {
     let given = ModelPaths { model: Some(format!("hf://{id}").into()), ..ModelPaths::default() };
-    let located = locate(hub, &given, &|_| Ok(()), progress);
+    let located = locate(hub, &given, None, &|_| Ok(()), progress);
     match located.map_err(anyhow::Error::downcast::<HubError>) {
         // The id may name something other than a model, such as a LoRA.
         Ok(_) | Err(Err(_)) => Ok(None),

@@ -4,6 +4,7 @@
 //! orders and pictures, not jobs or leases. When it dies only this process dies; the peer starts another.
 
 pub(crate) mod cpu_fallback;
+mod sanity;
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -68,9 +69,14 @@ pub(crate) fn run(
         }),
         files: Arc::new(files),
     };
+    let mut warnings = Vec::new();
     if let Some(records) = &arguments.records {
         let mut progress = |stage| startup.self_testing(stage);
         let took = self_test::check(&mut pipeline, &info.model, records, &mut progress)?;
+        if let Some((report, warning)) = sanity::check(&pipeline, &mut progress) {
+            server.warn_of_self_test(report);
+            warnings.push(warning);
+        }
         server.self_tested(took);
     }
     tracing::info!(model = info.model, class = info.class, "engine ready");
@@ -83,9 +89,9 @@ pub(crate) fn run(
         server.has_capacity(ControlNetCapacity { available_bytes, bits_per_weight });
     }
 
-    let (fallback, warning) = cpu_fallback::detect(settings.backend).unzip();
-    if let Some(fallback) = fallback {
+    if let Some((fallback, warning)) = cpu_fallback::detect(settings.backend) {
         server.fell_back(fallback);
+        warnings.push(warning);
     }
 
     let planner = pipeline.planner();
@@ -96,7 +102,7 @@ pub(crate) fn run(
     });
     let mut model = Adapted::new(pipeline, info.files.directory.clone());
     server.run_overlapped(io::stdin(), &info, |order, tell| {
-        let last = draw(&mut model, order, warning.as_ref(), tell)?;
+        let last = draw(&mut model, order, &warnings, tell)?;
         Ok(Box::new(move |tell: &mut Teller<'_>| _ = last.encode(tell)))
     })?;
     Ok(())
@@ -106,7 +112,7 @@ pub(crate) fn run(
 fn draw(
     model: &mut Adapted,
     order: &Order,
-    device_warning: Option<&Warning>,
+    engine_warnings: &[Warning],
     tell: &mut Teller<'_>,
 ) -> Result<Decoded, OrderError> {
     let mut framing = Framing::new(order)?;
@@ -131,7 +137,7 @@ fn draw(
     // LoRAs are read before the prompt is.
     let spent = StageTimes { encode_us: micros(begun), ..StageTimes::default() };
     let mut warnings = truncations(pipeline.tokenizer(), &request);
-    warnings.extend(device_warning.cloned());
+    warnings.extend_from_slice(engine_warnings);
     let is_tiled = pipeline.needs_tiles(&request, &options);
     if is_tiled {
         warnings.push(tiling());
@@ -406,7 +412,7 @@ mod tests {
             true
         };
         let model = &mut Adapted::new(pipeline, toy);
-        draw(model, &order, None, &mut tell).expect("an image").encode(&mut tell);
+        draw(model, &order, &[], &mut tell).expect("an image").encode(&mut tell);
         (codes, last)
     }
 

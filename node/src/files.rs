@@ -13,6 +13,10 @@ use crate::{bucket, download, locate};
 #[derive(Serialize)]
 struct Report<'a> {
     family: &'a str,
+    variant: String,
+    /// Absent where the variant is that of an uploaded version, whose origin is not in the bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    variant_origin: Option<&'static str>,
     files: Vec<File<'a>>,
 }
 
@@ -36,14 +40,20 @@ pub(crate) fn run(arguments: &Files) -> Result<ExitCode> {
     let overrides =
         [&mut paths.tokenizer, &mut paths.vae, &mut paths.text_encoder, &mut paths.transformer];
     let is_whole_version = is_version && overrides.iter().all(|path| path.is_none());
+    let mut uploaded_variant = None;
     for path in overrides.into_iter().chain([&mut paths.model]).flatten() {
         if let Some(url) = bucket::url_of(path) {
-            *path = bucket::download(url, &arguments.sources()?)?;
+            (*path, uploaded_variant) = bucket::download(url, &arguments.sources()?)?;
         }
     }
 
+    // The model was downloaded last. Its variant says nothing of another transformer.
+    let setting = arguments.model.variant;
+    let is_uploaded = is_version && paths.transformer.is_none() && setting.is_none();
+    let variant = if is_uploaded { uploaded_variant } else { setting };
+
     download::log_to_stderr();
-    let source = locate::in_foreground(&paths, &|_| Ok(()))?;
+    let source = locate::in_foreground(&paths, variant, &|_| Ok(()))?;
     source.check()?;
     let family = model::family(&source);
     // An uploaded version keeps exactly its files, and so its id.
@@ -52,6 +62,13 @@ pub(crate) fn run(arguments: &Files) -> Result<ExitCode> {
     let manifest = ManifestBuilder::new(family, source.root(), files)?;
     let mut files: Vec<_> = manifest.paths().map(|(path, source)| File { path, source }).collect();
     files.sort_by_key(|file| file.path);
-    println!("{}", serde_json::to_string(&Report { family, files })?);
+
+    let report = Report {
+        family,
+        variant: source.variant().to_string(),
+        variant_origin: (!is_uploaded).then(|| model::variant_origin(&source).code()),
+        files,
+    };
+    println!("{}", serde_json::to_string(&report)?);
     Ok(ExitCode::SUCCESS)
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use atelier_diffusion::{LoadError, ModelPaths, ModelSource, SourceError};
+use atelier_diffusion::{LoadError, ModelPaths, ModelSource, SourceError, Variant};
 use atelier_peer::config::HubId;
 use tracing::subscriber::{NoSubscriber, with_default};
 
@@ -27,10 +27,11 @@ pub(crate) type Check<'a> = &'a dyn Fn(&ModelSource) -> Result<(), LoadError>;
 pub(crate) fn locate(
     hub: &mut Hub,
     given: &ModelPaths,
+    variant: Option<Variant>,
     check: Check,
     progress: Progress,
 ) -> Result<ModelSource> {
-    let mut locator = Locator { hub, progress, reported: BTreeSet::new() };
+    let mut locator = Locator { hub, variant, progress, reported: BTreeSet::new() };
     let source = locator.source(given);
     if !locator.hub.has_pending_downloads() {
         return source;
@@ -63,13 +64,18 @@ fn is_certain(error: &LoadError) -> bool {
 }
 
 /// Like [`locate`], for a command that a user waits for: shows the progress on standard error.
-pub(crate) fn in_foreground(given: &ModelPaths, check: Check) -> Result<ModelSource> {
+pub(crate) fn in_foreground(
+    given: &ModelPaths,
+    variant: Option<Variant>,
+    check: Check,
+) -> Result<ModelSource> {
     let mut hub = Hub::from_environment();
-    download::with_progress_bar(|progress| locate(&mut hub, given, check, progress))
+    download::with_progress_bar(|progress| locate(&mut hub, given, variant, check, progress))
 }
 
 struct Locator<'a> {
     hub: &'a mut Hub,
+    variant: Option<Variant>,
     progress: Progress<'a>,
     /// The choices that are in the log already.
     reported: BTreeSet<String>,
@@ -135,11 +141,11 @@ impl Locator<'_> {
 
     fn read_headers(&self, paths: &ModelPaths) -> Result<ModelSource, LoadError> {
         if !self.hub.has_pending_downloads() {
-            return ModelSource::locate(paths);
+            return ModelSource::locate_as(paths, self.variant);
         }
 
         // The same lines are logged after the download, with the real paths.
-        with_default(NoSubscriber::new(), || ModelSource::locate(paths))
+        with_default(NoSubscriber::new(), || ModelSource::locate_as(paths, self.variant))
     }
 
     fn tokenizer(&mut self, missing: SourceError) -> Result<PathBuf> {

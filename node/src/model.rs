@@ -5,14 +5,25 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use atelier_diffusion::ModelSource;
+use atelier_diffusion::{ModelSource, VariantOrigin as Found};
 use atelier_engine::model_files::{
     Blob, Digest, FileStamp, Listing, Manifest, ModelFile, ModelFiles,
 };
+use atelier_state::registry::VariantOrigin;
 
 /// Returns the family that a model's label begins with.
 pub(crate) fn family(source: &ModelSource) -> &'static str {
     if source.is_guided() { "z-image" } else { "z-image-turbo" }
+}
+
+/// Returns what decided a model's variant, as the cluster records it.
+pub(crate) fn variant_origin(source: &ModelSource) -> VariantOrigin {
+    match source.variant_origin() {
+        Found::Setting => VariantOrigin::Setting,
+        Found::Schedule => VariantOrigin::Schedule,
+        Found::FileName => VariantOrigin::FileName,
+        _ => VariantOrigin::Guess,
+    }
 }
 
 /// Lists every file of a stored version, after its path in the manifest.
@@ -24,6 +35,7 @@ pub(crate) fn stored_files(directory: &Path) -> Vec<(String, PathBuf)> {
 /// Hashes a model's files while they are loaded.
 pub(crate) struct ManifestBuilder {
     family: &'static str,
+    pub(crate) variant_origin: Option<VariantOrigin>,
     root: PathBuf,
     entries: Vec<Entry>,
     /// Links to one file share an element.
@@ -58,8 +70,13 @@ impl ManifestBuilder {
         files: &[(String, PathBuf)],
     ) -> Result<ManifestBuilder> {
         let root = root.canonicalize().unwrap_or_else(|_| root.to_owned());
-        let mut builder =
-            ManifestBuilder { family, root, entries: Vec::new(), contents: Vec::new() };
+        let mut builder = ManifestBuilder {
+            family,
+            variant_origin: None,
+            root,
+            entries: Vec::new(),
+            contents: Vec::new(),
+        };
         for (path, source) in files {
             builder.add(path, source).with_context(|| unreadable(source))?;
         }
@@ -107,7 +124,7 @@ impl ManifestBuilder {
     /// A file cannot be read, or was written to meanwhile, so that the loaded content is unknown.
     pub(crate) fn finish(mut self) -> Result<(String, ModelFiles)> {
         self.contents.iter_mut().try_for_each(Content::complete)?;
-        let manifest = self.manifest()?;
+        let manifest = self.manifest()?.with_variant_origin(self.variant_origin);
         let mut files: Vec<ModelFile> = Vec::new();
         for Entry { source, content, .. } in self.entries {
             if files.iter().all(|file| file.path != source) {

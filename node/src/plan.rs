@@ -7,15 +7,16 @@ use anyhow::{Error, Result};
 use atelier_diffusion::cuda::{self, Search};
 use atelier_diffusion::{
     AnyPipeline, BackendChoice, Estimate, LoadSettings, ModelPaths, ModelSource, Placement,
+    VariantOrigin,
 };
 use atelier_peer::config::{Backend, Config, Devices, EngineSettings, Faults, TextEncoder};
 use indicatif::DecimalBytes;
 use serde::Serialize;
 
 use crate::cli::Plan;
-use crate::{devices, download, locate, startup};
+use crate::{devices, download, locate, model, startup};
 
-/// The output of `--json`.
+/// The engines that would run.
 #[derive(Serialize)]
 struct Report<'a> {
     device: &'static str,
@@ -26,6 +27,15 @@ struct Report<'a> {
     engines: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     cuda: Option<&'a Search>,
+}
+
+/// The output of `--json`.
+#[derive(Serialize)]
+struct ModelReport<'a> {
+    #[serde(flatten)]
+    report: Report<'a>,
+    variant: String,
+    variant_origin: &'static str,
 }
 
 /// Prints the plan.
@@ -56,7 +66,9 @@ pub(crate) fn run(arguments: &Plan) -> Result<ExitCode> {
 
     let report = Report { cuda: search, ..Report::new(&estimate, gpus as u64) };
     if arguments.json {
-        println!("{}", serde_json::to_string(&report)?);
+        let variant = source.variant().to_string();
+        let variant_origin = model::variant_origin(&source).code();
+        println!("{}", serde_json::to_string(&ModelReport { report, variant, variant_origin })?);
     } else {
         report.print(&source);
     }
@@ -66,12 +78,14 @@ pub(crate) fn run(arguments: &Plan) -> Result<ExitCode> {
 fn locate_and_estimate(config: &Config, backend: Backend) -> Result<(ModelSource, Estimate)> {
     download::log_to_stderr();
     let precision = config.precision().parse().map_err(Error::msg)?;
+    let variant = config.variant.map(str::parse).transpose().map_err(Error::msg)?;
     let settings = load_settings(backend, config.engine.text_encoder);
     startup::check_device(&settings)?;
 
     let estimate = |source: &ModelSource| AnyPipeline::estimate_in(&settings, precision, source);
-    let source =
-        locate::in_foreground(&paths(&config.engine), &|outline| estimate(outline).map(drop))?;
+    let source = locate::in_foreground(&paths(&config.engine), variant, &|outline| {
+        estimate(outline).map(drop)
+    })?;
     let estimate = estimate(&source)?;
     Ok((source, estimate))
 }
@@ -109,6 +123,13 @@ impl<'a> Report<'a> {
             let bytes = DecimalBytes(file.metadata().map_or(0, |metadata| metadata.len()));
             println!("{:<11}{} ({bytes})", if number == 0 { "files" } else { "" }, file.display());
         }
+        let origin = match source.variant_origin() {
+            VariantOrigin::Setting => "from engine.variant",
+            VariantOrigin::Schedule => "from the model's schedule",
+            VariantOrigin::FileName => "from the file's name",
+            _ => "a guess; set engine.variant (--variant) to turbo or base",
+        };
+        println!("variant    {} ({origin})", source.variant());
         print!("{}", search_lines(self.cuda));
         match self.gpus {
             0 => println!("device     {}", self.device),

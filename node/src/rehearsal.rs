@@ -71,6 +71,7 @@ impl Rehearsal {
         config.data = directory.join("data");
         config.cluster_token = format!("{:032x}", u128::from_be_bytes(token));
         config.engine = live.engine.clone();
+        config.variant = live.variant;
         (config.listen.http, config.listen.grpc) = (ports[0].local_addr()?, ports[1].local_addr()?);
         let has_model = url_of(&backup.path).is_some() && backup.state.registry().active.is_some();
         let skipped = if !live.engine.generates_images() {

@@ -53,24 +53,33 @@ impl<'a, W: Write> Startup<'a, W> {
         check_device(settings)?;
         self.send(0, 0);
 
-        let paths = match &arguments.stored {
+        let (paths, variant) = match &arguments.stored {
             // Absolute, so that no path in it is taken for a hub id.
-            Some(directory) => ModelPaths::of_copy(&std::path::absolute(directory)?),
-            None => arguments.model.paths(),
+            Some(directory) => {
+                (ModelPaths::of_copy(&std::path::absolute(directory)?), arguments.stored_variant)
+            }
+            None => (arguments.model.paths(), arguments.model.variant),
         };
         let check = |outline: &_| {
             AnyPipeline::estimate_in(settings, arguments.precision, outline).map(drop)
         };
-        let source =
-            locate::locate(&mut Hub::from_environment(), &paths, &check, &mut |bytes, total| {
+        let source = locate::locate(
+            &mut Hub::from_environment(),
+            &paths,
+            variant,
+            &check,
+            &mut |bytes, total| {
                 if self.advance(bytes, total) {
                     tracing::info!(bytes, total, "downloading the model");
                 }
-            });
+            },
+        );
         let source = source.context("cannot load the model")?;
         let stored = arguments.stored.as_deref().map(model::stored_files);
         let files = stored.as_deref().unwrap_or(source.portable_files());
         let mut manifest = ManifestBuilder::new(model::family(&source), source.root(), files)?;
+        // The registry has the origin of a stored version's variant.
+        manifest.variant_origin = stored.is_none().then(|| model::variant_origin(&source));
         let total = manifest.bytes();
         let pipeline = self.read(&source, settings, arguments.precision, total, &mut manifest)?;
         self.send(total, total);

@@ -10,7 +10,6 @@ mod config;
 mod connection;
 mod contexts;
 mod controlnet;
-mod cpu_fallback;
 mod daemon;
 mod demo;
 mod deploy;
@@ -18,6 +17,7 @@ mod deploy;
 mod docs;
 mod doctor;
 mod drill;
+mod engine_warnings;
 mod erase;
 mod failure;
 #[cfg(test)]

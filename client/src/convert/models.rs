@@ -26,12 +26,16 @@ pub(crate) fn models(reply: wire::ModelsReply) -> Models {
 }
 
 fn version(version: wire::ModelVersion) -> ModelVersion {
-    let wire::ModelVersion { id, name, model, bytes, added_ms, files } = version;
+    let wire::ModelVersion { id, name, model, bytes, added_ms, files, variant, variant_origin } =
+        version;
     let file = |wire::VersionFile { path, content }| {
         let wire::Blob { digest, bytes } = content.unwrap_or_default();
         VersionFile { path, digest, bytes }
     };
-    ModelVersion { id, name, model, bytes, added_ms, files: files.into_iter().map(file).collect() }
+    let files = files.into_iter().map(file).collect();
+    let [variant, variant_origin] =
+        [variant, variant_origin].map(|text| Some(text).filter(|text| !text.is_empty()));
+    ModelVersion { id, name, model, bytes, added_ms, files, variant, variant_origin }
 }
 
 fn node(node: wire::NodeModel) -> NodeModel {

@@ -52,6 +52,11 @@ pub struct ModelVersion {
     pub added_ms: u64,
     /// Its files.
     pub files: Vec<VersionFile>,
+    /// `turbo` or `base`; `None` for another family, and from an older node.
+    pub variant: Option<String>,
+    /// What decided the variant: `setting`, `schedule`, `file_name` or `guess`; more may be added.
+    /// `None` if that was not recorded.
+    pub variant_origin: Option<String>,
 }
 
 /// One file of a version.

@@ -422,6 +422,8 @@ pub(crate) struct MemberLiveness {
     pub(crate) vitals: Vitals,
     /// Why its engine computes on the CPU beside a GPU.
     pub(crate) cpu_fallback: Option<wire::CpuFallback>,
+    /// Why its engine's images may be wrong.
+    pub(crate) self_test_warning: Option<wire::SelfTestWarning>,
     /// What an ephemeral worker last reported.
     pub(crate) worker: Option<WorkerStatus>,
     /// The node that relays an ephemeral worker's heartbeats; 0: none.
@@ -491,6 +493,7 @@ pub(crate) fn member(
         memory_total_bytes: opinion.vitals.memory_total,
         celsius: opinion.vitals.celsius,
         cpu_fallback: opinion.cpu_fallback.clone(),
+        self_test_warning: opinion.self_test_warning.clone(),
         serves: known.and_then(|n| n.serves.as_deref()).unwrap_or_default().to_owned(),
         protocol: pool.map_or("", |pool| pool.protocol.name()).to_owned(),
         worker: state.is_ephemeral(node).then(|| worker_report(node, state, opinion)),

@@ -31,7 +31,9 @@ use atelier_auth::Authenticator;
 use atelier_cluster::cluster_time::APART_MAX;
 use atelier_engine::model_files::check::{Difference, Look, ModelCheck};
 use atelier_engine::port::{Engine, EngineInfo, EngineState};
-use atelier_health::{Message, cpu_fallback, failure, node as rules, passed, text, warning};
+use atelier_health::{
+    Message, cpu_fallback, failure, node as rules, passed, self_test, text, warning,
+};
 use atelier_net::tls::Tls;
 use atelier_ports::archive::ArchiveService;
 use atelier_ports::backups::{BackupService, BucketBackupService};
@@ -185,6 +187,8 @@ impl Diagnostics {
             Some(fallback) => findings.push(cpu_fallback::of_node(status.node.0, &fallback)),
             None => findings.extend(device(&engines)),
         }
+        let self_test_warning = engine.and_then(|engine| engine.self_test_warning());
+        findings.extend(self_test_warning.as_ref().map(self_test::of_node));
         findings.extend(model);
         findings.extend(versions::check(&state, &status, now_ms));
         findings.extend(configured_primary(&state, &self.configured_primary));

@@ -27,7 +27,9 @@ use atelier_ports::{Clock, Entropy};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
 use atelier_state::limits::NAME_BYTES_MAX;
-use atelier_state::registry::{Manifest, Registry, RegistryChange, RegistryRefusal, Version};
+use atelier_state::registry::{
+    Manifest, Registry, RegistryChange, RegistryRefusal, VariantOrigin, Version,
+};
 use atelier_state::{Author, ChangeRegistry, Command, NodeId, State, features};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -128,6 +130,8 @@ impl Models {
                 return Err(errors::upload_incomplete().status(Code::FailedPrecondition));
             }
             let alive = self.prepare_registry_change(context).await?;
+            let origin = recorded_origin(&self.replica.state(), &request.variant_origin)?;
+            let manifest = manifest.with_variant_origin(origin);
             // Only permanent nodes with an engine report what they store, so a client cannot wait
             // for the copies of any other.
             let (state, node) = (self.replica.state(), self.replica.raft_status().node);
@@ -259,6 +263,20 @@ fn addition(
         }
         _ => Ok(RegistryChange::Add { name: name.into(), manifest: manifest.clone(), activates }),
     }
+}
+
+/// Reads the origin of a new version's variant, as far as the cluster can record it.
+fn recorded_origin(state: &State, code: &str) -> Result<Option<VariantOrigin>, Status> {
+    let origin = VariantOrigin::from_code(code);
+    if origin.is_none() && !code.is_empty() {
+        return Err(errors::variant_origin_unknown(excerpt(code)).status(Code::InvalidArgument));
+    }
+
+    // An older node reads the variant from the files, and cannot load a version that overrides it.
+    if origin == Some(VariantOrigin::Setting) {
+        level_needed(state, features::RECORDED_FACTS, errors::variant_needs_level)?;
+    }
+    Ok(origin.filter(|_| state.features() >= features::RECORDED_FACTS))
 }
 
 fn manifest_from_wire(family: &str, files: Vec<wire::VersionFile>) -> Result<Manifest, Status> {

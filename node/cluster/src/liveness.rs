@@ -13,7 +13,7 @@ mod relay;
 mod workers;
 
 use crate::cluster_time::{ClusterTime, millis, signed};
-use atelier_engine::port::{CpuFallback, Vitals};
+use atelier_engine::port::{CpuFallback, SelfTestWarning, Vitals};
 use atelier_ports::RaftStatus;
 use atelier_state::LogIndex;
 use atelier_state::job::{JobId, Phase};
@@ -74,7 +74,26 @@ struct Heard {
     // What its wall clock said when the leader's monotonic one stood at zero, in milliseconds.
     clock_ms: Option<i64>,
     vitals: Vitals,
+    warnings: EngineWarnings,
+}
+
+/// What a heartbeat says is wrong with an engine that is ready.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EngineWarnings {
     cpu_fallback: Option<Arc<CpuFallback>>,
+    self_test: Option<Arc<SelfTestWarning>>,
+}
+
+impl EngineWarnings {
+    pub(crate) fn new(
+        cpu_fallback: Option<CpuFallback>,
+        self_test: Option<SelfTestWarning>,
+    ) -> EngineWarnings {
+        EngineWarnings {
+            cpu_fallback: cpu_fallback.map(Arc::new),
+            self_test: self_test.map(Arc::new),
+        }
+    }
 }
 
 impl Liveness {
@@ -112,10 +131,10 @@ impl Liveness {
 
     /// Notes a sign of life. One of an older process than the newest heard is ignored.
     pub fn beat(&mut self, now: Duration, beat: Beat) {
-        self.beat_with(now, beat, None);
+        self.beat_with(now, beat, EngineWarnings::default());
     }
 
-    fn beat_with(&mut self, now: Duration, beat: Beat, cpu_fallback: Option<CpuFallback>) {
+    fn beat_with(&mut self, now: Duration, beat: Beat, warnings: EngineWarnings) {
         if self.led_since.is_none() {
             return;
         }
@@ -133,9 +152,7 @@ impl Liveness {
         let (incarnation, features) = (beat.incarnation, beat.features);
         let clock_ms = (beat.wall_ms > 0).then(|| signed(beat.wall_ms).saturating_sub(millis(now)));
         let vitals = beat.vitals;
-        let cpu_fallback = cpu_fallback.map(Arc::new);
-        let heard =
-            Heard { incarnation, at: now, running, features, clock_ms, vitals, cpu_fallback };
+        let heard = Heard { incarnation, at: now, running, features, clock_ms, vitals, warnings };
         self.heard.insert(beat.node, heard);
         assert!(self.heard.len() <= limits::NODES_MAX);
     }
@@ -240,7 +257,13 @@ impl Liveness {
     /// Returns the fallback to the CPU that a live node reported with its last heartbeat.
     pub fn cpu_fallback(&self, now: Duration, node: NodeId) -> Option<CpuFallback> {
         let heard = self.last_heard(node).filter(|_| self.is_alive(now, node))?;
-        heard.cpu_fallback.as_deref().cloned()
+        heard.warnings.cpu_fallback.as_deref().cloned()
+    }
+
+    /// Returns the warning of the self-test that a live node reported with its last heartbeat.
+    pub fn self_test_warning(&self, now: Duration, node: NodeId) -> Option<SelfTestWarning> {
+        let heard = self.last_heard(node).filter(|_| self.is_alive(now, node))?;
+        heard.warnings.self_test.as_deref().cloned()
     }
 
     /// Names the nodes of the roster whose registered process is alive and, for a worker, attached:
@@ -317,17 +340,17 @@ impl LivenessTable {
 
     /// Notes a sign of life, and wakes the leader's loop when the node was not alive before.
     pub fn beat(&self, now: Duration, beat: Beat) {
-        self.beat_with(now, beat, None);
+        self.beat_with(now, beat, EngineWarnings::default());
     }
 
-    /// As [`LivenessTable::beat`], with the fallback that the node's engine reports.
-    pub(crate) fn beat_with(&self, now: Duration, beat: Beat, cpu_fallback: Option<CpuFallback>) {
+    /// As [`LivenessTable::beat`], with the warnings that the node's engine reports.
+    pub(crate) fn beat_with(&self, now: Duration, beat: Beat, warnings: EngineWarnings) {
         let mut liveness = self.lock();
         let node = beat.node;
         let process =
             |liveness: &Liveness| liveness.heard.get(&node).map(|heard| heard.incarnation);
         let before = (liveness.is_alive(now, node), process(&liveness));
-        liveness.beat_with(now, beat, cpu_fallback);
+        liveness.beat_with(now, beat, warnings);
         let after = (liveness.is_alive(now, node), process(&liveness));
         drop(liveness);
         if before != after {

@@ -177,8 +177,15 @@ impl Shared {
                     let is_copied = self.findings().is_own_copied;
                     models.own.take_if(|own| !ephemeral::may_report(&part, own, is_copied));
                 }
+                if let Some(models) = &mut models
+                    && part.features < features::RECORDED_FACTS
+                {
+                    models.own = models.own.take().map(|own| own.with_variant_origin(None));
+                }
                 drop(part);
-                if models != known {
+                let origin =
+                    |models: &Option<NodeModels>| models.as_ref()?.own.as_ref()?.variant_origin();
+                if models != known || origin(&models) != origin(&known) {
                     self.propose(RegistryChange::Report(node, models)).await;
                 }
                 // The report may just have registered the version, and its first job needs these.

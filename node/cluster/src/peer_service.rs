@@ -6,7 +6,7 @@
 //! opinion; others answer FAILED_PRECONDITION with the leader's address in the metadata
 //! `atelier-leader`.
 
-use crate::liveness::{BEAT_LEASES_MAX, Beat, LivenessTable};
+use crate::liveness::{BEAT_LEASES_MAX, Beat, EngineWarnings, LivenessTable};
 use crate::progress::{ProgressBoard, step_to_wire};
 use crate::waiters::AwaitedJobs;
 use atelier_artifacts::checkpoints::{Checkpoints, MESSAGE_BYTES_MAX};
@@ -204,6 +204,7 @@ impl PeerService {
             },
             vitals: vitals_to_wire(liveness.vitals(now, node)),
             cpu_fallback: liveness.cpu_fallback(now, node),
+            self_test_warning: liveness.self_test_warning(now, node),
             ..PeerLiveness::default()
         };
         let peer = |node| match state.admission(node) {
@@ -276,8 +277,9 @@ impl Peer for PeerService {
         // First, so that no heartbeat is confirmed which came before the table was ready.
         let applied = liveness.applied_as_leader(&status);
         let (node, workers) = (NodeId(request.node), std::mem::take(&mut request.workers));
-        let cpu_fallback = request.cpu_fallback.take();
-        liveness.beat_with(clock.now(), read_beat(request)?, cpu_fallback);
+        let warnings =
+            EngineWarnings::new(request.cpu_fallback.take(), request.self_test_warning.take());
+        liveness.beat_with(clock.now(), read_beat(request)?, warnings);
         liveness.hear_workers(clock.now(), node, workers);
         let knows = liveness.time().is_agreed();
         let unresponsive = liveness.unresponsive(clock.now(), &status);

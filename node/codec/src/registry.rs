@@ -7,7 +7,7 @@ use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::registry_change::Change;
 use atelier_state::registry::{
     Blob, LoraFiles, Manifest, NodeModels, Registry, RegistryChange, RegistryRefusal, StorageFault,
-    StorageFaultKind, Version,
+    StorageFaultKind, VariantOrigin, Version,
 };
 use atelier_state::{Digest, LogIndex, NodeId};
 use bytes::Bytes;
@@ -161,14 +161,16 @@ fn manifest_to_proto(manifest: &Manifest) -> pb::Model {
         content: Some(blob_to_proto(*blob)),
     };
     let files = manifest.files().iter().map(file).collect();
-    pb::Model { family: manifest.family().to_owned(), files }
+    let variant_origin = manifest.variant_origin().map_or("", VariantOrigin::code).to_owned();
+    pb::Model { family: manifest.family().to_owned(), files, variant_origin }
 }
 
 fn manifest_from_proto(model: pb::Model) -> Result<Manifest, DecodeError> {
     let file = |pb::ManifestFile { path, content }| Ok((path, blob_from_proto(content)?));
     let files = model.files.into_iter().map(file).collect::<Result<Vec<_>, _>>()?;
-    Manifest::new(&model.family, files)
-        .map_err(|error| DecodeError::new("registry.model", error.to_string()))
+    let manifest = Manifest::new(&model.family, files)
+        .map_err(|error| DecodeError::new("registry.model", error.to_string()))?;
+    Ok(manifest.with_variant_origin(VariantOrigin::from_code(&model.variant_origin)))
 }
 
 fn lora_to_proto(name: &str, files: Option<LoraFiles>) -> pb::LoraRecord {

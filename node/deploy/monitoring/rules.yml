@@ -220,6 +220,14 @@ groups:
           summary: '{{ $value }} nodes or workers compute on the CPU because their GPU is unusable'
           action: '`atelier doctor` names them, with the cause and the remedy. Apply it and restart them; `atelier member drain ID` keeps jobs away until then. If the CPU is intended, start them with `--backend cpu`.'
 
+      - alert: AtelierSelfTestWarning
+        expr: sum by (job) (atelier_engine_self_test_warning + atelier_attached_self_test_warnings) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The self-test of {{ $value }} nodes or workers suggests that their images are wrong'
+          action: '`atelier doctor` names them, with the likely cause. Look at an image from one of them. If it is wrong, `atelier member drain ID` keeps jobs away until you have replaced its model files.'
+
       - alert: AtelierWorkersUnusable
         expr: max by (job) (atelier_unusable_workers) > 0
         for: 30m

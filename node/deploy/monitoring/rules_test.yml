@@ -480,6 +480,17 @@ tests:
         exp_samples: [{labels: '{job="atelier"}', value: 1}]
       - {expr: 'ALERTS{alertname="AtelierCpuFallback"}', eval_time: 17m, exp_samples: []}
 
+  - name: the self-test warnings of nodes and workers are one alert, which ends with the last of them
+    interval: 1m
+    input_series:
+      - {series: 'atelier_engine_self_test_warning{job="atelier", instance="a"}', values: '1x7 0x12'}
+      - {series: 'atelier_attached_self_test_warnings{job="atelier", instance="a"}', values: '0x6 2x7 0x5'}
+    promql_expr_test:
+      - expr: 'count by (job) (ALERTS{alertname="AtelierSelfTestWarning", alertstate="firing"})'
+        eval_time: 10m
+        exp_samples: [{labels: '{job="atelier"}', value: 1}]
+      - {expr: 'ALERTS{alertname="AtelierSelfTestWarning"}', eval_time: 17m, exp_samples: []}
+
   - name: voters without engines alert for workers that are hot, unusable, restart or differ
     interval: 1m
     input_series:

@@ -155,6 +155,11 @@ pub trait Engine: Send + Sync + 'static {
         None
     }
 
+    /// Returns why the self-test of a ready engine suggests that its images are wrong.
+    fn self_test_warning(&self) -> Option<SelfTestWarning> {
+        None
+    }
+
     /// Ends the current model and starts to load a stored version. Work in progress ends with
     /// [`EngineError::Stopped`].
     ///
@@ -197,7 +202,7 @@ pub struct Vitals {
 
 #[doc(hidden)]
 pub use crate::legacy::{DrawRequest, Picture, Pictures};
-pub use atelier_proto::client::v1::CpuFallback;
+pub use atelier_proto::client::v1::{CpuFallback, SelfTestWarning};
 pub use atelier_proto::engine::v1::ControlNetCapacity;
 
 /// One piece of work.

@@ -32,3 +32,7 @@ pub use order::Order;
 pub use order_error::OrderError;
 pub use pool::{Fleet, OwnCards};
 pub use serve::{DrawFailure, Encoder, EngineServer, ServeError, Teller, Told};
+
+/// The variable that gives an engine process the variant of the version that `--stored` names. A
+/// flag would stop an engine program that does not know it.
+pub const STORED_VARIANT: &str = "ATELIERD_STORED_VARIANT";

@@ -29,8 +29,10 @@ mod quorum;
 mod region_names;
 mod regions;
 mod report;
+pub mod self_test;
 pub mod text;
 pub mod thresholds;
+pub mod variant;
 mod visits;
 mod workers;
 

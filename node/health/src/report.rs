@@ -4,7 +4,7 @@ use crate::facts::Roles;
 use crate::quorum::Electorate;
 use crate::{
     Facts, access, cluster_ids, cpu_fallback, fleet, layout, models, pools, queue, region_names,
-    regions, text, visits, warning, workers,
+    regions, self_test, text, variant, visits, warning, workers,
 };
 use atelier_proto::client::v1::{Finding, Member};
 
@@ -41,14 +41,17 @@ pub fn judge(facts: &Facts) -> Vec<(Option<u64>, Finding)> {
     // Without a leader it is not known which workers are alive.
     if has_leader {
         cluster.extend(fleet::summary(facts).into_iter().chain(workers::check(facts)));
-        // A permanent node reports its own fallback, which needs no leader.
-        cluster.extend(cpu_fallback::of_members(members.iter().filter(|it| it.is_ephemeral())));
+        // A permanent node reports on its own engine, which needs no leader.
+        let ephemeral = members.iter().filter(|it| it.is_ephemeral());
+        cluster.extend(cpu_fallback::of_members(ephemeral.clone()));
+        cluster.extend(self_test::of_members(ephemeral));
         cluster.extend(pools::check(facts));
     }
     cluster.extend(facts.copies.iter().cloned());
     cluster.extend(queue::drained(&staying));
     let unpooled = staying.iter().filter(|it| !pools::has_member(facts, it)).cloned();
     cluster.extend(models::served(&Vec::from_iter(unpooled)));
+    cluster.extend(facts.models.iter().flat_map(variant::check));
     cluster.extend(visits::backups(&facts.visits));
     let clocks = visits::clocks(&facts.visits);
     cluster.extend(clocks.of_the_observer().filter(|_| facts.is_client));

@@ -3,7 +3,8 @@
 use super::metrics::Metrics;
 use atelier_engine::port::{
     ControlNetCapacity, CpuFallback, ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent,
-    EngineState, EngineStep, Output, StoredVersion, TOKENS_STAGE, Vitals, Work, WorkError,
+    EngineState, EngineStep, Output, SelfTestWarning, StoredVersion, TOKENS_STAGE, Vitals, Work,
+    WorkError,
 };
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::{Batch, Clock, Store, StoreError, Tree};
@@ -122,6 +123,10 @@ impl Engine for MeteredEngine {
 
     fn cpu_fallback(&self) -> Option<CpuFallback> {
         self.inner.cpu_fallback()
+    }
+
+    fn self_test_warning(&self) -> Option<SelfTestWarning> {
+        self.inner.self_test_warning()
     }
 
     fn load(&self, version: StoredVersion) -> BoxFuture<'_, ()> {

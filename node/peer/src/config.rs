@@ -110,6 +110,8 @@ pub struct Config {
     pub engine: EngineSettings,
     /// Whether `engine.precision` is `int8`, which [`Precision`] cannot express; see [`Self::precision`].
     pub is_int8: bool,
+    /// `engine.variant` if it is `turbo` or `base`; `None` lets the model's files decide.
+    pub variant: Option<&'static str>,
     /// The keys of `[engine]` that make its upstream a server of a pool.
     pub pool: PoolKeys,
     /// How the peer leaves.
@@ -391,6 +393,7 @@ impl Default for Config {
             },
             engine: EngineSettings::defaults(),
             is_int8: false,
+            variant: None,
             pool: PoolKeys::default(),
             shutdown: Shutdown { pause_ms: 0, hold_ms: 20_000 },
             shutdown_sockets_ms: 300_000,

@@ -6,6 +6,7 @@
 mod change;
 mod manifest;
 mod rollout;
+mod variant;
 
 pub use change::{RegistryChange, RegistryRefusal, RolloutStep};
 pub use manifest::{Blob, LABEL_DIGITS, LoraFiles, Manifest, ManifestError, VersionId};
@@ -13,6 +14,7 @@ pub use rollout::{
     PROBE_MEDIA_TYPE, PROBE_PROMPTS, ProbeRun, Rollback, RollbackCause, Rollout, RolloutPhase,
     RolloutPlan, STRIKES_MAX,
 };
+pub use variant::VariantOrigin;
 
 use crate::job::{ArtifactRef, Job, JobId};
 use crate::mutants::{self, Mutant};

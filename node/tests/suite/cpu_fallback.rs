@@ -24,7 +24,7 @@ fn environment(libraries: &Path, backend: &str, visible: &str) -> Vec<(&'static 
     ]
 }
 
-fn printed(cluster: &Cluster, arguments: &[&str]) -> String {
+pub(crate) fn printed(cluster: &Cluster, arguments: &[&str]) -> String {
     let mut command = Command::new(command_line());
     command.args(["--endpoints", &cluster.address(1)]).args(arguments);
     text_of(&command.output().unwrap())
@@ -43,7 +43,7 @@ fn device_warnings(cluster: &Cluster) -> Vec<Value> {
     warnings.map(|it| it["codes"][0].clone()).collect()
 }
 
-async fn job_warnings(cluster: &Cluster) -> Vec<String> {
+pub(crate) async fn job_warnings(cluster: &Cluster) -> Vec<String> {
     let (job, _) = cluster.client().run(&picture("a cat", 7, 1), |_, _| ()).await.unwrap();
     job.warnings().iter().map(|warning| warning.code.clone()).collect()
 }

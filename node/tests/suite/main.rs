@@ -56,6 +56,7 @@ mod request_cost;
 mod resends;
 mod resume;
 mod rollout;
+mod self_test;
 mod served;
 mod single_node;
 mod sites;
@@ -68,6 +69,7 @@ mod too_large;
 mod traces;
 mod upgrade;
 mod vanished;
+mod variants;
 mod versions;
 mod warnings;
 

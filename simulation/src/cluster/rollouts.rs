@@ -57,7 +57,15 @@ async fn attempt(
             }
             let (name, family) =
                 (name(version), versions::manifest(version, defect).family().into());
-            client.add_model(wire::AddModelRequest { name, family, files, author }).await
+            client
+                .add_model(wire::AddModelRequest {
+                    name,
+                    family,
+                    files,
+                    author,
+                    variant_origin: "guess".to_owned(),
+                })
+                .await
         }
         ActKind::StartRollout { version, share_percent, soak_s, manual } => {
             let request = wire::StartRolloutRequest {

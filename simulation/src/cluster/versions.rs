@@ -60,7 +60,8 @@ pub(super) fn files(version: u64, defect: Option<Defect>) -> [(&'static str, Byt
 
 pub(crate) fn manifest(version: u64, defect: Option<Defect>) -> Manifest {
     let files = files(version, defect).map(|(path, content)| (path.to_owned(), blob_of(&content)));
-    Manifest::new("z-image-turbo", files).expect("the paths are valid")
+    let manifest = Manifest::new("z-image-turbo", files).expect("the paths are valid");
+    manifest.with_variant_origin(Some(atelier_state::registry::VariantOrigin::FileName))
 }
 
 /// Returns the version in a machine's configuration. The second spare has none, and of the

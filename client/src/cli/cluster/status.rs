@@ -10,7 +10,7 @@ use crate::cli::address::same;
 use crate::cli::connection::cluster_ids;
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::connection::explain::{no_response, unformed};
-use crate::cli::cpu_fallback;
+use crate::cli::engine_warnings;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::model::{self, describe};
 use crate::cli::output::json::member::{Counts, MemberView, PeerView, StatusView, VotersView};
@@ -39,16 +39,16 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
         return Err(no_response(context, &survey).await);
     }
     let mut view = view(&survey);
-    let (models, regions, pools, fallbacks, ids) = tokio::join!(
+    let (models, regions, pools, of_engines, ids) = tokio::join!(
         model::details(context, &survey),
         region::details(context, &survey),
         pool::details(context, &survey),
-        cpu_fallback::details(context, &survey),
+        engine_warnings::details(context, &survey),
         cluster_ids::read(context, &survey)
     );
     let split = atelier_health::cluster_ids::check(&ids);
     view.warnings.extend(split.map(|finding| format!("{}; {}", finding.found, finding.fix)));
-    let fallbacks = fallbacks.unwrap_or_default();
+    let mut of_engines = of_engines.unwrap_or_default();
     let pools = pools.unwrap_or_default();
     view.pools = pools.iter().map(PoolView::new).collect();
     let (models, regions) = (models.unwrap_or_default(), regions.filter(|it| it.primary.is_some()));
@@ -56,13 +56,14 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
     view.regions = regions.map(|regions| Box::new(RegionsView::new(&regions)));
     let rollout = models.rollout_in_progress();
     view.warnings.extend(describe::excluded_nodes(&models));
+    of_engines.extend(models.active.iter().filter_map(|id| describe::guessed_variant(&models, id)));
     view.rollout = rollout.map(|rollout| Box::new(RolloutView::new(rollout)));
     let exit = match exit(&view) {
         Exit::Unavailable if stale => Exit::Ok,
         exit => exit,
     };
     if context.output.is_json() {
-        view.warnings.extend(fallbacks);
+        view.warnings.extend(of_engines);
         context.output.document(&Document::from(Body::Status(view)))?;
     } else {
         let silent: Vec<String> = view.peers.iter().filter_map(silence).collect();
@@ -74,7 +75,7 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
         print(context, &view, &silent, details.chain(pools.iter().map(pool::summary)))?;
 
         // Not wrapped, because a remedy may be a command to copy.
-        for warning in fallbacks {
+        for warning in of_engines {
             note(&format!("warning: {warning}"));
         }
     }

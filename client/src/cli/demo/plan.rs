@@ -94,6 +94,7 @@ fn settings(args: &DemoArgs) -> Result<Settings, Failure> {
         ("tokenizer", &args.tokenizer),
     ];
     let words = [
+        ("variant", &args.variant),
         ("precision", &args.precision),
         ("backend", &args.backend),
         ("text_encoder", &args.text_encoder),
@@ -170,8 +171,11 @@ impl Plan {
     fn place(&self, mut settings: Settings, peers: usize, devices: &str) -> Vec<Settings> {
         // With `auto`, an engine that starts beside a loaded one could choose a lower precision.
         // It would then generate other images, and could not resume the other's checkpoints.
-        settings.retain(|(key, _)| *key != "precision");
-        settings.push(("precision", self.precision.clone()));
+        // INT8 is left as it was asked for, because naming it rounds more layers than `auto` does.
+        if self.precision != "int8" {
+            settings.retain(|(key, _)| *key != "precision");
+            settings.push(("precision", self.precision.clone()));
+        }
         let named = devices.split(',').map(str::trim);
         if self.device == Device::Cpu {
             let engines_per_node = named.count();
@@ -235,6 +239,14 @@ mod tests {
         assert_eq!(placed(Device::Cuda, 8, 8, "auto"), ["cuda:0", "cuda:1", "cuda:2"]);
         assert_eq!(placed(Device::Cuda, 8, 2, ""), ["cuda:0", "cuda:1"]);
         assert_eq!(placed(Device::Cuda, 8, 8, "cuda:5, cuda:2"), ["cuda:5", "cuda:2"]);
+    }
+
+    #[test]
+    fn autos_int8_is_not_replaced_by_the_setting_that_rounds_every_layer() {
+        let (device, precision) = (Device::Cpu, "int8".to_owned());
+        let plan =
+            Plan { device, gpus: 0, precision, engine_bytes: 1, available_bytes: None, engines: 1 };
+        assert_eq!(plan.place(Vec::new(), 1, ""), [Settings::new()]);
     }
 
     #[test]

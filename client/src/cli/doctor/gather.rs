@@ -93,6 +93,7 @@ async fn members(survey: &Survey, client: &Client) -> Vec<wire::Member> {
         if let Some(reported) = reported.remove(&member.node) {
             (member.worker, member.celsius) = (reported.worker, reported.celsius);
             member.cpu_fallback = reported.cpu_fallback;
+            member.self_test_warning = reported.self_test_warning;
         }
     }
     members

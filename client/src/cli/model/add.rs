@@ -23,6 +23,7 @@ const COPIES: usize = 2;
 #[derive(Debug, Deserialize)]
 struct Listing {
     family: String,
+    variant_origin: Option<String>,
     files: Vec<ListedFile>,
 }
 
@@ -35,10 +36,12 @@ struct ListedFile {
 pub(super) async fn run(context: &Context, args: AddArgs) -> Result<Exit, Failure> {
     // Listing the files may download gigabytes, so an unusable cluster is reported first.
     let client = upload::client(context, refused).await?;
-    let Listing { family, files } = list_files(&args).await?;
+    let Listing { family, variant_origin, files } = list_files(&args).await?;
     let files: Vec<_> = files.into_iter().map(|file| (file.path, file.source)).collect();
     let (name, author) = (&args.name, args.audit.author());
-    let added = client.add_model(name, &family, &files, &author, upload::progress(context)).await;
+    let (origin, progress) = (variant_origin.as_deref(), upload::progress(context));
+    let added =
+        client.add_model_with_origin(name, &family, origin, &files, &author, progress).await;
     let mut models = added.map_err(|error| upload::failure(error, refused))?;
     let Some(version) = models.versions.iter().find(|version| version.name == *name).cloned()
     else {
@@ -53,6 +56,9 @@ pub(super) async fn run(context: &Context, args: AddArgs) -> Result<Exit, Failur
         [] => String::new(),
         holders => format!(", stored on {}", named(holders)),
     };
+    if let Some(warning) = describe::guessed_variant(&models, &version.id) {
+        note(&format!("warning: {warning}"));
+    }
     if models.active.as_ref() != Some(&version.id) {
         note(&format!("switch to it with `atelier model rollout {name}`"));
     }
@@ -79,6 +85,9 @@ async fn list_files(args: &AddArgs) -> Result<Listing, Failure> {
         if let Some(value) = value {
             command.arg(flag).arg(value);
         }
+    }
+    if let Some(variant) = args.variant.as_ref().filter(|variant| *variant != "auto") {
+        command.args(["--variant", variant]);
     }
     // Its standard error, with the download's progress and any error, goes to the user.
     let child = command.spawn().map_err(|error| {

@@ -71,6 +71,10 @@ pub(crate) struct AddArgs {
     /// Tokenizer, instead of the model's
     #[arg(long, value_name = "PATH|ID")]
     pub(crate) tokenizer: Option<PathBuf>,
+    /// Whether the model is Turbo or the base model; De-Turbo needs base [default: auto, which
+    /// reads its schedule or its file's name]
+    #[arg(long, value_name = "NAME", value_parser = ["auto", "turbo", "base"])]
+    pub(crate) variant: Option<String>,
     /// A node's configuration file, for the endpoint and keys of s3:// sources [default: the AWS_* variables]
     #[arg(long, value_name = "FILE")]
     pub(crate) storage_config: Option<PathBuf>,

@@ -28,6 +28,13 @@ pub(crate) fn version(models: &Models, id: &str) -> String {
     }
 }
 
+/// The warning about a version whose variant is only a guess.
+pub(crate) fn guessed_variant(models: &Models, id: &str) -> Option<String> {
+    let guessed = models.version(id).filter(|it| it.variant_origin.as_deref() == Some("guess"))?;
+    let finding = atelier_health::variant::guessed(&version(models, id), guessed.variant.as_ref()?);
+    Some(format!("{}; {}", finding.found, finding.fix))
+}
+
 /// One sentence for each node that gets no jobs because it has the wrong version. A node that a
 /// rollout is switching is left out.
 pub(crate) fn excluded_nodes(models: &Models) -> Vec<String> {

@@ -64,6 +64,7 @@ pub(super) fn warnings(models: &Models, rollout: &Rollout) -> Vec<String> {
              differ, so check the values that clients send"
         ));
     }
+    warnings.extend(describe::guessed_variant(models, &rollout.to));
     warnings
 }
 

@@ -6,7 +6,7 @@ use super::describe::{self, DIGITS};
 use crate::cli::connection::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::holders::{Holders, cell};
-use crate::cli::output::text::{dash, joined, size};
+use crate::cli::output::text::{dash, joined, note, size};
 use crate::cli::worker::summary::merged;
 
 pub(super) fn print_versions(
@@ -25,10 +25,27 @@ pub(super) fn print_versions(
             size(version.bytes),
             cell(holders.of_version(version).or(engines)),
             dash((version.added_ms > 0).then(|| context.output.moment(version.added_ms))),
+            dash(variant(version)),
         ]
     };
     let rows: Vec<_> = models.versions.iter().map(row).collect();
-    context.output.table(&["name", "model", "state", "size", "stored on", "added"], &rows)
+    let header = ["name", "model", "state", "size", "stored on", "added", "variant"];
+    context.output.table(&header, &rows)?;
+
+    for warning in models.versions.iter().filter_map(|it| describe::guessed_variant(models, &it.id))
+    {
+        note(&format!("warning: {warning}"));
+    }
+    Ok(())
+}
+
+/// A version's variant, with what decided it.
+fn variant(version: &ModelVersion) -> Option<String> {
+    let variant = version.variant.as_ref()?;
+    Some(match &version.variant_origin {
+        Some(origin) => format!("{variant} ({})", origin.replace('_', " ")),
+        None => variant.clone(),
+    })
 }
 
 fn role(models: &Models, version: &ModelVersion) -> Option<&'static str> {

@@ -8,7 +8,7 @@ use atelier_client::EphemeralWorker;
 
 use crate::cli::connection::context::Context;
 use crate::cli::connection::reader::Reader;
-use crate::cli::cpu_fallback;
+use crate::cli::engine_warnings;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::Body;
 use crate::cli::output::json::fleet::WorkerView;
@@ -42,8 +42,11 @@ async fn list(context: &Context, reader: Reader) -> Result<Exit, Failure> {
         false => summary::line(&members),
     });
 
-    if workers.iter().any(|worker| worker.cpu_fallback.is_some()) {
-        for warning in cpu_fallback::warnings(&reader.client).await.unwrap_or_default() {
+    if workers
+        .iter()
+        .any(|worker| worker.cpu_fallback.is_some() || worker.self_test_warning.is_some())
+    {
+        for warning in engine_warnings::warnings(&reader.client).await.unwrap_or_default() {
             note(&format!("warning: {warning}"));
         }
     }
@@ -54,6 +57,7 @@ async fn list(context: &Context, reader: Reader) -> Result<Exit, Failure> {
 fn row(worker: &EphemeralWorker) -> Vec<String> {
     let member = &worker.member;
     let fallback = worker.cpu_fallback.as_ref().map(|_| "computes on the CPU");
+    let suspect = worker.self_test_warning.as_ref().map(|_| "images may be wrong");
     vec![
         member.node.to_string(),
         worker.host.clone(),
@@ -65,6 +69,6 @@ fn row(worker: &EphemeralWorker) -> Vec<String> {
         dash(worker.gpu.as_ref()),
         dash(worker.celsius.map(|celsius| format!("{celsius} °C"))),
         format!("{}/{}", member.leases, member.slots),
-        dash(worker.fault.as_deref().or(fallback)),
+        dash(worker.fault.as_deref().or(suspect).or(fallback)),
     ]
 }

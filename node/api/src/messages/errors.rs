@@ -269,6 +269,11 @@ crate::message_catalog! {
          transparent, or leave the mask out";
 
     // Model versions.
+    pub(crate) variant_needs_level(needed, level) =
+        "choosing a version's variant needs a cluster of feature level {needed}, and this one is \
+         at {level}";
+    pub(crate) variant_origin_unknown(got) =
+        "variant_origin is \"{got}\", expected setting, schedule, file_name, guess or nothing";
     pub(crate) registry_needs_level(needed, level) =
         "managing model versions and LoRAs needs a cluster of feature level {needed}, and this \
          one is at {level}";

@@ -7,7 +7,7 @@ use atelier_engine::text_to_image::blob_to_wire;
 use atelier_proto::client::v1 as wire;
 use atelier_state::registry::{
     NodeModels, PROBE_PROMPTS, ProbeRun, Rollback, RollbackCause, Rollout, RolloutPhase,
-    StorageFault, StorageFaultKind, Version, VersionId,
+    StorageFault, StorageFaultKind, VariantOrigin, Version, VersionId,
 };
 use atelier_state::{NodeId, State};
 use futures_util::future::join_all;
@@ -80,6 +80,8 @@ fn version(Version { name, manifest, added_ms }: &Version) -> wire::ModelVersion
         bytes: manifest.bytes(),
         added_ms: *added_ms,
         files: files.collect(),
+        variant: manifest.variant().unwrap_or_default().to_owned(),
+        variant_origin: manifest.variant_origin().map_or("", VariantOrigin::code).to_owned(),
     }
 }
 

@@ -158,6 +158,7 @@ impl Leader {
                 features,
                 vitals: liveness.vitals(now, *node),
                 cpu_fallback: liveness.cpu_fallback(now, *node),
+                self_test_warning: liveness.self_test_warning(now, *node),
                 ..Default::default()
             };
             (*node, opinion)
@@ -293,6 +294,7 @@ fn opinion_of(peer: wire::PeerLiveness) -> (NodeId, MemberLiveness) {
         features: peer.features,
         vitals: vitals_from_wire(peer.vitals),
         cpu_fallback: peer.cpu_fallback,
+        self_test_warning: peer.self_test_warning,
         worker: peer.worker,
         attached_to: peer.attached_to,
     };

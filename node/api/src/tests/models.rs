@@ -6,7 +6,7 @@ use atelier_engine::text_to_image::blob_to_wire;
 use atelier_metrics::metrics::Observed;
 use atelier_state::registry::{
     Blob, Manifest, NodeModels, RegistryChange, Rollback, RollbackCause, RolloutStep, StorageFault,
-    StorageFaultKind,
+    StorageFaultKind, VariantOrigin,
 };
 use atelier_state::{Fail, RegisterNode, State, features};
 use wire::rollout::Phase;
@@ -93,7 +93,14 @@ impl World {
             content: Some(blob_to_wire(*blob)),
         });
         let (name, family) = (name.to_owned(), manifest.family().to_owned());
-        let request = wire::AddModelRequest { name, family, files: files.collect(), author: None };
+        let variant_origin = manifest.variant_origin().map_or("", VariantOrigin::code).to_owned();
+        let request = wire::AddModelRequest {
+            name,
+            family,
+            files: files.collect(),
+            author: None,
+            variant_origin,
+        };
         self.gateway.models.add_version(&context(), request).await
     }
 
@@ -199,6 +206,22 @@ async fn versions_are_added_once_and_removed_unless_in_use() {
         remove(&manifest(2).id().to_string()[..8]).await.expect("accepted").versions.len(),
         1
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_chosen_variant_needs_every_node_upgraded_and_other_origins_wait_for_that() {
+    let world = two_versions().await;
+    let add = async |origin| {
+        let models = world.add("v3", &manifest(3).with_variant_origin(Some(origin))).await?;
+        Ok(models.versions.into_iter().find(|it| it.name == "v3").expect("added").variant_origin)
+    };
+    assert_eq!(refusal(add(VariantOrigin::Setting).await), conflict("variant_needs_level"));
+    assert_eq!(add(VariantOrigin::Guess).await.expect("accepted"), "");
+
+    world.log.apply(&[Command::RaiseFeatures(RaiseFeatures { level: features::RECORDED_FACTS })]);
+
+    assert_eq!(add(VariantOrigin::Guess).await.expect("accepted"), "guess");
+    assert_eq!(add(VariantOrigin::Setting).await.expect("accepted"), "setting");
 }
 
 #[tokio::test]

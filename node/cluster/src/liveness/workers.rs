@@ -3,7 +3,7 @@
 //! A worker needs up to one lease time to notice that its node is lost, and then moves to another.
 //! So the leader waits three times as long for it as for a member.
 
-use super::{BEAT_LEASES_MAX, Heard, Liveness, LivenessTable};
+use super::{BEAT_LEASES_MAX, EngineWarnings, Heard, Liveness, LivenessTable};
 use crate::peer_service::{vitals_from_wire, vitals_to_wire};
 use atelier_proto::peer::v1::{PeerLiveness, RelayedHeartbeat, RunningLease, WorkerStatus};
 use atelier_state::limits::WORKERS_MAX;
@@ -60,6 +60,7 @@ impl Liveness {
             features: worker.heard.features,
             vitals: vitals_to_wire(worker.heard.vitals),
             cpu_fallback: self.cpu_fallback(now, id),
+            self_test_warning: self.self_test_warning(now, id),
             worker: Some(WorkerStatus::clone(&worker.status)),
             attached_to: if worker.detached_at.is_some() { 0 } else { worker.attached_to.0 },
         }
@@ -123,9 +124,9 @@ impl Worker {
         let running = Arc::new(running.iter().take(BEAT_LEASES_MAX).filter_map(lease).collect());
         let mut status = status.unwrap_or_default();
         let vitals = vitals_from_wire(status.vitals.take());
-        let cpu_fallback = status.cpu_fallback.take().map(Arc::new);
-        let heard =
-            Heard { incarnation, at, running, features, clock_ms: None, vitals, cpu_fallback };
+        let warnings =
+            EngineWarnings::new(status.cpu_fallback.take(), status.self_test_warning.take());
+        let heard = Heard { incarnation, at, running, features, clock_ms: None, vitals, warnings };
         Worker { heard, status: Arc::new(status), attached_to, detached_at: None }
     }
 }

@@ -492,12 +492,32 @@ async fn answer_to(
     }
 }
 
-/// Returns the engine's warnings, or none while some node could not store them.
+/// Returns the warnings of the engine and of its model, or none while some node could not store them.
 fn engine_warnings(parts: &AttemptParts, images: &[Output]) -> Vec<Warning> {
-    if parts.link.part(&[]).features < features::WARNINGS {
+    let part = parts.link.part(&[]);
+    if part.features < features::WARNINGS {
         return Vec::new();
     }
-    warning::bounded(images.iter().flat_map(|image| image.warnings.iter().cloned()))
+
+    let of_images = images.iter().flat_map(|image| image.warnings.iter().cloned());
+    warning::bounded(of_images.chain(guessed_variant(&part)))
+}
+
+/// Warns if the variant of the node's model is a guess. The registry decides, not the engine: another
+/// node may have been told the variant.
+fn guessed_variant(part: &Part) -> Option<Warning> {
+    let loaded = &part.node.as_ref()?.model;
+    let mut manifests = part.registry.versions.iter().map(|version| &version.manifest);
+    let variant = manifests.find(|manifest| **manifest.label() == **loaded)?.guessed_variant()?;
+
+    Some(Warning {
+        code: "variant_guessed".to_owned(),
+        field: String::new(),
+        message: format!(
+            "the model ran as the variant {variant}, which is a guess; a wrong one gives poor \
+             images, so the operator should set engine.variant, or --variant of `atelier model add`"
+        ),
+    })
 }
 
 fn answer_with(

@@ -5,7 +5,7 @@
 //! says more. Who takes the lead over knows by the beats since when nobody had it.
 
 use super::{Signs, SupervisorParts, SupervisorSettings};
-use crate::liveness::Beat;
+use crate::liveness::{Beat, EngineWarnings};
 use crate::peer_service::vitals_to_wire;
 use atelier_ports::Purpose;
 use atelier_proto::peer::v1::{BeatRequest, RelayedHeartbeat, RunningLease};
@@ -98,13 +98,14 @@ async fn beat(
     let Signs { incarnation, running } = signs;
     let vitals = parts.engine.as_ref().map(|engine| engine.vitals()).unwrap_or_default();
     let cpu_fallback = parts.engine.as_ref().and_then(|engine| engine.cpu_fallback());
+    let self_test_warning = parts.engine.as_ref().and_then(|engine| engine.self_test_warning());
     let Some(address) = leader else {
         let (node, wall_ms) = (settings.node, parts.clock.own_wall_ms());
         let features = parts.liveness.own_features();
         let beat = Beat { node, incarnation, running, features, wall_ms, vitals };
         let (now, status) = (parts.clock.now(), parts.log.status().borrow().clone());
         let applied = parts.liveness.applied_as_leader(&status);
-        parts.liveness.beat_with(now, beat, cpu_fallback);
+        parts.liveness.beat_with(now, beat, EngineWarnings::new(cpu_fallback, self_test_warning));
         parts.liveness.hear_workers(now, node, workers);
         report_unresponsive(parts, &parts.liveness.unresponsive(now, &status));
         return confirm(parts, now, applied);
@@ -125,6 +126,7 @@ async fn beat(
         wall_ms: parts.clock.own_wall_ms(),
         vitals: vitals_to_wire(vitals),
         cpu_fallback,
+        self_test_warning,
         workers,
     };
     let asked = parts.clock.now();

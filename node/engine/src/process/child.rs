@@ -9,7 +9,7 @@ use super::resource_usage;
 use super::work::Queued;
 use crate::port::{
     ControlNetCapacity, CpuFallback, Engine, EngineError, EngineEvent, EngineState, Output,
-    StoredVersion, Vitals, Work, WorkError,
+    SelfTestWarning, StoredVersion, Vitals, Work, WorkError,
 };
 use crate::text_to_image::{JobSpec, check_limits};
 use atelier_state::registry::Manifest;
@@ -224,6 +224,11 @@ impl Engine for ChildEngine {
     fn cpu_fallback(&self) -> Option<CpuFallback> {
         let is_ready = matches!(*self.state.borrow(), EngineState::Ready(_));
         self.device.borrow().cpu_fallback.clone().filter(|_| is_ready)
+    }
+
+    fn self_test_warning(&self) -> Option<SelfTestWarning> {
+        let is_ready = matches!(*self.state.borrow(), EngineState::Ready(_));
+        self.device.borrow().self_test_warning.clone().filter(|_| is_ready)
     }
 
     fn load(&self, version: StoredVersion) -> BoxFuture<'_, ()> {

@@ -4,7 +4,7 @@ use crate::model_files::{FileStamp, ModelFile, ModelFiles};
 use crate::port::{EngineInfo, ImageDefaults};
 use atelier_proto::engine::v1 as wire;
 use atelier_state::Digest;
-use atelier_state::registry::{Blob, Manifest, ManifestError};
+use atelier_state::registry::{Blob, Manifest, ManifestError, VariantOrigin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ pub(super) fn ready_to_wire(info: &EngineInfo, self_test: Duration) -> wire::Rea
         let digest = blob.digest.0.to_vec().into();
         wire::ManifestFile { path: path.clone(), bytes: blob.bytes, digest }
     });
+    let variant_origin = manifest.and_then(Manifest::variant_origin);
     wire::Ready {
         class: info.class.clone(),
         model: info.model.clone(),
@@ -28,6 +29,8 @@ pub(super) fn ready_to_wire(info: &EngineInfo, self_test: Duration) -> wire::Rea
         manifest: entries.collect(),
         controlnet_capacity: None,
         cpu_fallback: None,
+        self_test_warning: None,
+        variant_origin: variant_origin.map_or("", VariantOrigin::code).to_owned(),
         reads_job: true,
     }
 }
@@ -37,10 +40,12 @@ pub(super) fn ready_from_wire(
     is_stored: bool,
 ) -> Result<EngineInfo, ManifestError> {
     let wire::Ready { class, model, default_width, default_height, default_steps, .. } = ready;
-    let wire::Ready { guided, directory, files, family, manifest, .. } = ready;
+    let wire::Ready { guided, directory, files, family, manifest, variant_origin, .. } = ready;
     let entry = |file: wire::ManifestFile| Some((file.path, blob(&file.digest, file.bytes)?));
     let entries = manifest.into_iter().filter_map(entry);
     let manifest = (!family.is_empty()).then(|| Manifest::new(&family, entries)).transpose()?;
+    let variant_origin = VariantOrigin::from_code(&variant_origin);
+    let manifest = manifest.map(|manifest| manifest.with_variant_origin(variant_origin));
     let files = files.into_iter().filter_map(file_from_wire).collect();
     let files = Arc::new(ModelFiles { directory: directory.into(), files, manifest, is_stored });
     let (width, height, steps) = (default_width, default_height, default_steps);

@@ -1,10 +1,13 @@
 //! Starts one engine process after another: restarts, back-off, and changes of the model.
 
+use super::STORED_VARIANT;
 use super::child::{ChildCommand, ChildSettings};
 use super::convert::ready_from_wire;
 use super::pipes::{Crash, Process};
 use super::work::{Answer, Carrier, Queued};
-use crate::port::{CpuFallback, EngineError, EngineInfo, EngineState, StoredVersion};
+use crate::port::{
+    CpuFallback, EngineError, EngineInfo, EngineState, SelfTestWarning, StoredVersion,
+};
 use crate::text_to_image::JobSpec;
 use atelier_proto::engine::v1::{self as wire, engine_reply::Reply};
 use atelier_state::registry::Manifest;
@@ -38,6 +41,7 @@ pub(super) struct Load {
 pub(super) struct Device {
     pub(super) capacity: Option<wire::ControlNetCapacity>,
     pub(super) cpu_fallback: Option<CpuFallback>,
+    pub(super) self_test_warning: Option<SelfTestWarning>,
 }
 
 /// The event loop of one engine.
@@ -186,6 +190,7 @@ impl Keeper {
         let mut command = (self.command)().map_err(Crash::new)?;
         if let Some(version) = &self.stored {
             command.arg("--stored").arg(&version.directory);
+            command.envs(version.manifest.variant().map(|variant| (STORED_VARIANT, variant)));
         }
         Process::start(command)
     }
@@ -265,6 +270,7 @@ impl Keeper {
                     self.device.send_replace(Device {
                         capacity: ready.controlnet_capacity,
                         cpu_fallback: ready.cpu_fallback.clone(),
+                        self_test_warning: ready.self_test_warning.clone(),
                     });
                     let info = ready_from_wire(ready, self.stored.is_some());
                     let info = info.map_err(|error| Crash::new(error.to_string()))?;

@@ -9,7 +9,7 @@ use crate::gpu::Cards;
 use crate::pool::PoolRole;
 use crate::port::{
     ControlNetCapacity, CpuFallback, ENGINE_EVENTS_MAX, Engine, EngineError, EngineEvent,
-    EngineState, Output, StoredVersion, Vitals, Work, WorkError,
+    EngineState, Output, SelfTestWarning, StoredVersion, Vitals, Work, WorkError,
 };
 use crate::text_to_image::JobSpec;
 use atelier_state::blame::Cause;
@@ -217,6 +217,10 @@ impl Engine for Fleet {
 
     fn cpu_fallback(&self) -> Option<CpuFallback> {
         self.engines.iter().find_map(|engine| engine.cpu_fallback())
+    }
+
+    fn self_test_warning(&self) -> Option<SelfTestWarning> {
+        self.engines.iter().find_map(|engine| engine.self_test_warning())
     }
 
     fn load(&self, version: StoredVersion) -> BoxFuture<'_, ()> {

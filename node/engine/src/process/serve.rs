@@ -12,7 +12,8 @@ use super::frame::{FrameError, read_frame, write_frame};
 use super::order::Order;
 use super::order_error::OrderError;
 use crate::port::{
-    ControlNetCapacity, CpuFallback, EngineInfo, EngineStep, Output, Point, Preview, StageTimes,
+    ControlNetCapacity, CpuFallback, EngineInfo, EngineStep, Output, Point, Preview,
+    SelfTestWarning, StageTimes,
 };
 use crate::text_to_image::JobSpec;
 use atelier_proto::engine::v1::{
@@ -90,6 +91,7 @@ pub struct EngineServer<W: Write> {
     self_test: Duration,
     capacity: Option<ControlNetCapacity>,
     cpu_fallback: Option<CpuFallback>,
+    self_test_warning: Option<SelfTestWarning>,
     plans: Option<mpsc::SyncSender<wire::Job>>,
 }
 
@@ -101,6 +103,7 @@ impl<W: Write> EngineServer<W> {
             self_test: Duration::ZERO,
             capacity: None,
             cpu_fallback: None,
+            self_test_warning: None,
             plans: None,
         }
     }
@@ -127,6 +130,11 @@ impl<W: Write> EngineServer<W> {
     /// Notes that the engine computes on the CPU beside a GPU, so that the node can report it.
     pub fn fell_back(&mut self, fallback: CpuFallback) {
         self.cpu_fallback = Some(fallback);
+    }
+
+    /// Notes that the self-test suggests wrong images, so that the node can report it.
+    pub fn warn_of_self_test(&mut self, warning: SelfTestWarning) {
+        self.self_test_warning = Some(warning);
     }
 
     /// Calls `plan` on a thread of its own for jobs that may follow. Their files are not there yet.
@@ -205,6 +213,7 @@ impl<W: Write> EngineServer<W> {
         let ready = wire::Ready {
             controlnet_capacity: self.capacity,
             cpu_fallback: self.cpu_fallback,
+            self_test_warning: self.self_test_warning,
             ..ready
         };
         answer(&mut self.answers, Reply::Ready(ready))?;

@@ -126,6 +126,7 @@ pub(super) fn status(remote: &Remote) -> WorkerStatus {
         vitals: remote.engine.as_ref().and_then(|engine| vitals_to_wire(engine.vitals())),
         unfit_engines: errors.len() as u32,
         cpu_fallback: remote.engine.as_ref().and_then(|engine| engine.cpu_fallback()),
+        self_test_warning: remote.engine.as_ref().and_then(|engine| engine.self_test_warning()),
     }
 }
 

@@ -63,6 +63,9 @@ pub(super) fn heartbeat(heartbeat: &mut pb::WorkerHeartbeat) -> Result<(), Statu
             fallback.cause = text(&fallback.cause, STATUS_BYTES_MAX);
             fallback.message = text(&fallback.message, FALLBACK_BYTES_MAX);
         }
+        if let Some(warning) = &mut status.self_test_warning {
+            warning.cause = text(&warning.cause, STATUS_BYTES_MAX);
+        }
         status.engine = status.engine.min(UNFIT);
         status.unfit_engines = status.unfit_engines.min(SLOTS_MAX);
     }

@@ -16,7 +16,9 @@ message_catalog! {
     pub check_webhooks() = "webhooks";
     pub check_engine() = "engine";
     pub check_device() = "device";
+    pub check_self_test() = "self-test";
     pub check_model() = "model";
+    pub check_model_variant() = "model variant";
     pub check_model_version() = "model version";
     pub check_model_storage() = "model storage";
     pub check_rollout() = "rollout";
@@ -207,6 +209,23 @@ message_catalog! {
          with `--backend cpu`";
     pub fix_reported_by(node, remedy) = "node {node} reports: {remedy}";
 
+    // The engine's self-test.
+    pub self_test_suspect() = "the engine may generate wrong images or noise";
+    pub workers_self_test_suspect(count) =
+        "workers that may generate wrong images or noise: {count}";
+    pub self_test_direction(percent) =
+        "a denoising step does not point back to the test image (agreement {percent} %)";
+    pub self_test_round_trip(db) = "the VAE does not return the test image (PSNR {db} dB)";
+    pub fix_self_test_transformer() =
+        "the transformer's file is probably damaged or wrongly converted, or the VAE belongs to \
+         another model; check the files that `atelierd plan` lists";
+    pub fix_self_test_vae() =
+        "the VAE's file is probably damaged or wrongly converted; use Z-Image's ae.safetensors";
+    pub fix_self_test_model() =
+        "the weights are probably untrained or wrongly converted, or the device computes wrongly; \
+         check the files that `atelierd plan` lists, and compare with `--backend cpu`";
+    pub fix_self_test_uncertain() = "if the images look right, ignore this warning";
+
     // The model's files.
     pub model_loaded(model) = "{model}";
     pub model_unchanged(model, count) =
@@ -239,6 +258,11 @@ message_catalog! {
         "this node gets no jobs: it has loaded {loaded}, but {active} is active";
     pub file_differs(path) = "{path} differs";
     pub version_not_stored(version, reason) = "cannot store {version}: {reason}";
+    pub variant_guessed(model, variant) =
+        "{model} runs as the variant {variant}, which is a guess; a wrong one gives poor images";
+    pub fix_variant() =
+        "set engine.variant to turbo or base, or add the version again with `atelier model add \
+         --variant`; De-Turbo needs base";
     pub fix_version_mismatch() =
         "run `atelier model adopt NAME`, and this node fetches the active version; or give it the \
          same files as the others and restart it";

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 pub(super) struct Process {
     engines: Vec<EngineState>,
     has_cpu_fallback: bool,
+    has_self_test_warning: bool,
     /// By setting.
     certificate_expiry_s: BTreeMap<&'static str, i64>,
     /// Kept, so that a failed measurement does not look like a full disk.
@@ -39,6 +40,11 @@ impl Metrics {
     /// Records whether an engine computes on the CPU because its GPU is unusable.
     pub fn set_cpu_fallback(&self, has_fallen_back: bool) {
         lock(&self.process).has_cpu_fallback = has_fallen_back;
+    }
+
+    /// Records whether the self-test of an engine suggests that its images are wrong.
+    pub fn set_self_test_warning(&self, has_warning: bool) {
+        lock(&self.process).has_self_test_warning = has_warning;
     }
 
     pub(super) fn report_process(&self, scrape: &mut Scrape, ready: bool) {
@@ -112,6 +118,11 @@ impl Process {
             "engine_cpu_fallback",
             "1 while an engine of this node computes on the CPU because its GPU is unusable",
             self.has_cpu_fallback,
+        );
+        scrape.gauge(
+            "engine_self_test_warning",
+            "1 while the self-test of an engine of this node suggests that its images are wrong",
+            self.has_self_test_warning,
         );
 
         let models = self.engines.iter().filter_map(|engine| {

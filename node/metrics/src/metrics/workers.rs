@@ -76,6 +76,11 @@ impl Metrics {
             "Attached workers that compute on the CPU because their GPU is unusable",
             attached.iter().filter(|(_, status)| status.cpu_fallback.is_some()).count(),
         );
+        scrape.gauge(
+            "attached_self_test_warnings",
+            "Attached workers whose self-test suggests that their images are wrong",
+            attached.iter().filter(|(_, status)| status.self_test_warning.is_some()).count(),
+        );
 
         let mut by_version = BTreeMap::<&str, u64>::new();
         let nodes = attached.iter().filter_map(|(id, _)| state.node(*id));

@@ -203,6 +203,7 @@ impl Process {
             if let Some(engine) = &self.engine {
                 self.metrics.engines_are(engine.engines());
                 self.metrics.set_cpu_fallback(engine.cpu_fallback().is_some());
+                self.metrics.set_self_test_warning(engine.self_test_warning().is_some());
             }
             self.probes.set(reasons);
             if is_ready && !std::mem::replace(&mut is_announced, true) {

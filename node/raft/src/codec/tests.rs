@@ -25,6 +25,7 @@ mod fleet;
 mod level;
 mod offers;
 mod pools;
+mod recorded_facts;
 mod regions;
 mod registry;
 mod resilience;

@@ -4,7 +4,7 @@ use crate::command::ChangeRegistry;
 use crate::limits::{self, REGISTERED_LORAS_MAX, VERSIONS_MAX};
 use crate::registry::{
     CONTROLNET_PREFIX, LoraFiles, Manifest, NodeModels, Registry, RegistryChange, RegistryRefusal,
-    Version, VersionId,
+    VariantOrigin, Version, VersionId,
 };
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::NodeId;
@@ -26,7 +26,14 @@ impl State {
         if let RegistryChange::Report(node, models) = &command.change {
             let known = self.node(*node).ok_or(Refusal::UnknownNode)?;
             let models = models.clone().filter(|_| known.serves.is_none());
-            Arc::make_mut(&mut self.registry).report(*node, models, at_ms);
+            let is_permanent = !self.is_ephemeral(*node);
+            let registry = Arc::make_mut(&mut self.registry);
+            let own = models.as_ref().and_then(|models| models.own.as_ref());
+            // A worker changes no version that the cluster already has.
+            if let Some(own) = own.filter(|_| is_permanent) {
+                registry.record_variant_origin(own);
+            }
+            registry.report(*node, models, at_ms);
             return Ok(Reply::Done);
         }
         // Changes are made to a copy, so that a refusal leaves nothing behind.
@@ -73,6 +80,20 @@ impl Registry {
         self.nodes.insert(node, models);
     }
 
+    /// Takes the origin of a known version's variant, if it had none or the new one is the setting.
+    ///
+    /// Other evidence replaces no record: a stored copy is named after the guess that it was made by.
+    fn record_variant_origin(&mut self, manifest: &Manifest) {
+        let Some(known) = self.versions.iter_mut().find(|it| it.manifest == *manifest) else {
+            return;
+        };
+
+        let is_setting = manifest.variant_origin() == Some(VariantOrigin::Setting);
+        if is_setting || known.manifest.variant_origin().is_none() {
+            known.manifest = manifest.clone();
+        }
+    }
+
     fn follow(&mut self, version: VersionId, at_ms: u64) -> Outcome {
         if self.pinned {
             return Err(RegistryRefusal::Pinned);
@@ -84,6 +105,11 @@ impl Registry {
         let manifest =
             own.find(|own| own.id() == version).ok_or(RegistryRefusal::UnknownVersion)?;
         self.activate(&manifest, at_ms);
+        // The first node may have guessed what another one was told.
+        let own: Vec<_> = self.nodes.values().filter_map(|models| models.own.clone()).collect();
+        for own in own.iter().filter(|own| own.id() == version) {
+            self.record_variant_origin(own);
+        }
         Ok(Some(format!("activate {}, which most nodes have", manifest.label())))
     }
 
@@ -100,6 +126,7 @@ impl Registry {
 
     fn add(&mut self, name: &str, manifest: &Manifest, activates: bool, at_ms: u64) -> Outcome {
         let is_new = self.name(name, manifest, at_ms)?;
+        self.record_variant_origin(manifest);
         let label = manifest.label();
         if activates && !(self.pinned && self.active == Some(manifest.id())) {
             if self.rollout_in_progress().is_some() {

@@ -16,6 +16,13 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     let holds = |holds: bool, what: &str| ensure(holds, Invariant::S10, || what.to_owned());
     let has_level = state.features.0 >= features::MODEL_REGISTRY;
     holds(has_level || *registry == Registry::default(), "a registry below feature level 8")?;
+    let own = registry.nodes.values().filter_map(|models| models.own.as_ref());
+    let mut manifests = registry.versions.iter().map(|it| &it.manifest).chain(own);
+    let may_have_origins = state.features.0 >= features::RECORDED_FACTS;
+    holds(
+        may_have_origins || manifests.all(|it| it.variant_origin().is_none()),
+        "the origin of a variant below feature level 27",
+    )?;
     let known: BTreeSet<_> = registry.versions.iter().map(|it| it.manifest.id()).collect();
     let names: BTreeSet<_> = registry.versions.iter().map(|it| &it.name).collect();
     let count = registry.versions.len();

@@ -1,10 +1,11 @@
 //! The canonical encoding of the model registry.
 
 use super::Encoder;
+use crate::features;
 use crate::job::Digest;
 use crate::registry::{
-    Blob, LoraFiles, NodeModels, ProbeRun, Registry, Rollback, Rollout, RolloutPlan, StorageFault,
-    Version,
+    Blob, LoraFiles, Manifest, NodeModels, ProbeRun, Registry, Rollback, Rollout, RolloutPlan,
+    StorageFault, Version,
 };
 
 impl Encoder {
@@ -12,7 +13,7 @@ impl Encoder {
         let Registry { versions, active, pinned, previous, rollout, loras, nodes } = registry;
         self.list(versions, |out, Version { name, manifest, added_ms }| {
             out.text(name);
-            out.digest(manifest.id());
+            out.manifest(manifest);
             out.number(*added_ms);
         });
         self.list(*active, Self::digest);
@@ -26,7 +27,7 @@ impl Encoder {
         });
         self.list(nodes, |out, (node, NodeModels { own, stored, fault })| {
             out.number(node.0);
-            out.list(own, |out, own| out.digest(own.id()));
+            out.list(own, Self::manifest);
             out.list(stored.iter().copied(), Self::digest);
             out.list(fault, |out, StorageFault { version, kind, detail }| {
                 out.digest(*version);
@@ -34,6 +35,13 @@ impl Encoder {
                 out.text(detail);
             });
         });
+    }
+
+    fn manifest(&mut self, manifest: &Manifest) {
+        self.digest(manifest.id());
+        if self.level >= features::RECORDED_FACTS {
+            self.list(manifest.variant_origin(), |out, origin| out.text(origin.code()));
+        }
     }
 
     fn rollout(&mut self, rollout: &Rollout) {

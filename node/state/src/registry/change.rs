@@ -67,6 +67,12 @@ impl RegistryChange {
     /// Returns the feature level that this change needs.
     pub(crate) fn features(&self) -> u32 {
         match self {
+            RegistryChange::Report(_, Some(NodeModels { own: Some(manifest), .. }))
+            | RegistryChange::Add { manifest, .. }
+                if manifest.variant_origin().is_some() =>
+            {
+                features::RECORDED_FACTS
+            }
             RegistryChange::Advance(
                 _,
                 RolloutStep::ReleaseCanary

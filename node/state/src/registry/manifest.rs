@@ -1,5 +1,6 @@
 //! What a model version consists of, and its id.
 
+use super::variant::{self, VariantOrigin};
 use crate::job::Digest;
 use crate::limits::{MANIFEST_FILES_MAX, MANIFEST_PATH_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,11 +40,20 @@ impl LoraFiles {
 
 /// The files that an engine uses, by their paths in a version's directory. Always valid; a clone
 /// costs O(1).
-#[derive(Clone, Debug, PartialEq, Eq)]
+///
+/// Two manifests are equal if their family and files are, whatever the origins of their variant.
+#[derive(Clone, Debug, Eq)]
 pub struct Manifest {
     id: VersionId,
     label: Arc<str>,
     files: Arc<BTreeMap<String, Blob>>,
+    variant_origin: Option<VariantOrigin>,
+}
+
+impl PartialEq for Manifest {
+    fn eq(&self, other: &Manifest) -> bool {
+        self.id == other.id
+    }
 }
 
 /// Why files are not a manifest.
@@ -103,7 +113,28 @@ impl Manifest {
         }
         let id = Digest(hasher.finalize().into());
         let label = format!("{family}@{id:.LABEL_DIGITS$}").into();
-        Ok(Manifest { id, label, files: Arc::new(by_path) })
+        Ok(Manifest { id, label, files: Arc::new(by_path), variant_origin: None })
+    }
+
+    /// Sets what decided the variant. A command with an origin needs feature level 27.
+    #[must_use]
+    pub fn with_variant_origin(self, variant_origin: Option<VariantOrigin>) -> Manifest {
+        Manifest { variant_origin, ..self }
+    }
+
+    /// Returns `turbo` or `base`; `None` for another family.
+    pub fn variant(&self) -> Option<&'static str> {
+        variant::of_family(self.family())
+    }
+
+    /// Returns what decided the variant; `None` if that was not recorded.
+    pub fn variant_origin(&self) -> Option<VariantOrigin> {
+        self.variant_origin
+    }
+
+    /// Returns the variant if it is only a guess, which users must be warned of.
+    pub fn guessed_variant(&self) -> Option<&'static str> {
+        self.variant().filter(|_| self.variant_origin == Some(VariantOrigin::Guess))
     }
 
     /// Returns the version's id.

@@ -17,7 +17,7 @@ fn commands_of_a_later_level_wait_for_it() {
          register n1 slots=0 witness -> refused: Unsupported(1)
          remove n1 who=ann -> refused: Unsupported(1)
          submit j2 tracestate=a=1 -> refused: Unsupported(1)
-         raise 27 -> refused: Unsupported(26)
+         raise 28 -> refused: Unsupported(27)
          level -> 1 marked 0
          raise 1 -> done
          raise 2 -> done

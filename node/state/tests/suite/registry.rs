@@ -2,6 +2,7 @@
 
 pub(crate) mod rig;
 mod rollout;
+pub(crate) mod variants;
 
 use crate::story::command;
 use atelier_state::limits::{

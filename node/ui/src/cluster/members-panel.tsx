@@ -152,6 +152,7 @@ function Engine({ member }: { member: Member }) {
   return (
     <>
       <span title={engine}>{engineName(engine)}</span>
+      {member.self_test_warning && <span class="tag warn">{t.value.workerState("suspect")}</span>}
       {member.cpu_fallback && (
         <span class="tag warn" title={member.cpu_fallback.message}>{t.value.workerState("cpu")}</span>
       )}

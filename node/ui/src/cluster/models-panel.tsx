@@ -97,6 +97,11 @@ function VersionRow({ current, version }: { current: Models; version: ModelVersi
         <span class="vitals code" title={id}>
           {version.model}
         </span>
+        {version.variant && (
+          <span class={version.variant_origin === "guess" ? "tag warn" : "vitals"}>
+            {t.value.variant(version.variant, version.variant_origin ?? "")}
+          </span>
+        )}
       </th>
       <td class="fixed" data-name={t.value.size}>
         {bytes(version.bytes)}

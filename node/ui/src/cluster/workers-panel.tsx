@@ -23,6 +23,7 @@ import {
 const ROWS_MAX = 20;
 const LEVELS: Partial<Record<WorkerState, string>> = {
   unfit: "fail",
+  suspect: "warn",
   cpu: "warn",
   hot: "warn",
   restarting: "warn",

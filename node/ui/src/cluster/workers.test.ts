@@ -49,6 +49,12 @@ it("a worker on the CPU beside a GPU is not called ready", () => {
   expect(workersOf([worker(2), slow], true).map((it) => it.state)).toEqual(["cpu", "ready"]);
 });
 
+it("a worker whose self-test suggests noise is not called ready", () => {
+  const self_test_warning = { cause: "vae", direction_percent: 50, round_trip_db: 8 };
+  const noisy = worker(3, {}, { self_test_warning });
+  expect(workersOf([worker(2), noisy], true).map((it) => it.state)).toEqual(["suspect", "ready"]);
+});
+
 it("without a leader no worker is called gone", () => {
   expect(countByState(workersOf(MEMBERS, false))).toEqual([["unknown", 8]]);
 });

@@ -6,6 +6,7 @@ import { isEphemeral } from "./fleet";
 /** In the order of the table: those that need attention come first. */
 export const WORKER_STATES = [
   "unfit",
+  "suspect",
   "cpu",
   "hot",
   "restarting",
@@ -41,10 +42,12 @@ export function workersOf(members: Member[], hasLeader: boolean): Worker[] {
     .sort((one, other) => rank(one) - rank(other) || one.member.node - other.member.node);
 }
 
-function stateOf({ worker, alive, draining, celsius, slots, cpu_fallback }: Member): WorkerState {
+function stateOf(member: Member): WorkerState {
+  const { worker, alive, draining, celsius, slots, cpu_fallback, self_test_warning } = member;
   // The last report of a worker that has exited still gives the cause.
   if (worker && (worker.engine === "unfit" || worker.unfit_engines > 0)) return "unfit";
   if (!alive) return "gone";
+  if (self_test_warning) return "suspect";
   if (cpu_fallback) return "cpu";
   if ((celsius ?? 0) > GPU_WARN_CELSIUS) return "hot";
   if (worker && worker.restarts >= RESTARTS_WARN) return "restarting";

@@ -11,6 +11,7 @@ const WAITING: Record<string, string> = {
 
 const WORKER_STATES: Record<WorkerState, string> = {
   unfit: "engine unfit",
+  suspect: "images may be wrong",
   cpu: "GPU unused",
   hot: "GPU hot",
   restarting: "engine restarts",

@@ -12,6 +12,7 @@ const WAITING: Record<string, string> = {
 
 const WORKER_STATES: Record<WorkerState, string> = {
   unfit: "引擎无法启动",
+  suspect: "图片可能有误",
   cpu: "GPU 未使用",
   hot: "GPU 过热",
   restarting: "引擎反复重启",

@@ -9,6 +9,13 @@ const phases: Record<string, string> = {
   rolled_back: "rolled back",
 };
 
+const origins: Record<string, string> = {
+  setting: ", as set",
+  schedule: ", by its schedule",
+  file_name: ", by its file's name",
+  guess: " is a guess; set engine.variant",
+};
+
 const causes: Record<string, string> = {
   requested: "An operator rolled it back",
   disk_full: "A node could not store the candidate",
@@ -42,6 +49,7 @@ export const modelsEn = {
   noHolder: "No responding node",
   nodesOf: (some: number, all: number) => `${some} of ${all} nodes`,
   added: "Added",
+  variant: (name: string, origin: string) => `Variant ${name}${origins[origin] ?? ""}`,
   addVersionWith: "To add a version, run",
 
   nodeVersions: "Version of each node",

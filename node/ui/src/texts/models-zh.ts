@@ -12,6 +12,13 @@ const phases: Record<string, string> = {
   rolled_back: "已回滚",
 };
 
+const origins: Record<string, string> = {
+  setting: "（由设置指定）",
+  schedule: "（依据噪声调度）",
+  file_name: "（依据文件名）",
+  guess: "（只是猜测，请设置 engine.variant）",
+};
+
 const causes: Record<string, string> = {
   requested: "管理员执行了回滚",
   disk_full: "有节点无法存储候选版本",
@@ -45,6 +52,7 @@ export const modelsZh: typeof modelsEn = {
   noHolder: "没有响应的节点存有它",
   nodesOf: (some, all) => `${some} / ${all} 个节点`,
   added: "添加时间",
+  variant: (name, origin) => `类型 ${name}${origins[origin] ?? ""}`,
   addVersionWith: "要添加版本，请运行",
 
   nodeVersions: "各节点的版本",

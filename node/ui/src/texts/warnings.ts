@@ -9,6 +9,10 @@ const summaries = new Map(
     vae_tiled: "工作节点内存不足，VAE 已分块运行，颜色可能不均匀",
     cpu_fallback:
       "工作节点的 GPU 不可用，已改用慢得多的 CPU；运维人员可用 `atelier doctor` 查看解决办法",
+    self_test_suspect:
+      "工作节点的自检表明图片可能有误或只是噪点；运维人员可用 `atelier doctor` 查看可能的原因",
+    variant_guessed:
+      "模型类型（Turbo 或基础模型）只是猜测，猜错会导致图片质量差；请运维人员设置 engine.variant",
     image_cropped: "输入图片已居中裁剪",
     mask_stretched: "蒙版已拉伸到输入图片的尺寸",
     strength_below_one_step: "强度不足一步，图片的变化会大于所请求的",

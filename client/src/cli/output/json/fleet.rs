@@ -38,6 +38,7 @@ views! {
     } optional {
         pool: String,
         cpu_fallback: String,
+        self_test_warning: String,
     };
 
     UsageView(usage: &Usage) {

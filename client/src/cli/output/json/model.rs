@@ -29,6 +29,8 @@ views! {
         added_ms: u64,
         files: Vec<FileView> = list(&version.files, FileView::new),
     } optional {
+        variant: String,
+        variant_origin: String,
         /// Only in a list, and only if the caller may read the inventory.
         holders: Vec<u64> = holders.of_version(version),
     };

@@ -135,6 +135,19 @@ responses! {
         worker: WorkerReport = member.worker.as_ref().map(WorkerReport::new),
         /// Present only if its engine computes on the CPU beside a GPU
         cpu_fallback: CpuFallback = member.cpu_fallback.as_ref().map(CpuFallback::new),
+        /// Present only if its engine's self-test suggests that its images are wrong
+        self_test_warning: SelfTestWarning =
+            member.self_test_warning.as_ref().map(SelfTestWarning::new),
+    };
+
+    /// Why an engine's images may be wrong; it still runs jobs
+    SelfTestWarning(warning: &wire::SelfTestWarning) {
+        /// transformer, vae or transformer_and_vae; more may be added
+        cause: String,
+        /// The cosine between one denoising step and the way back to the test image
+        direction_percent: i32,
+        /// The PSNR of the test image after the VAE has encoded and decoded it
+        round_trip_db: u32,
     };
 
     /// Why an engine cannot use a GPU

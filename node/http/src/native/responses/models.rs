@@ -2,7 +2,7 @@
 
 use super::{Moment, wire};
 use crate::links::Links;
-use atelier_json::{list, responses};
+use atelier_json::{list, non_empty, responses};
 
 string_enum! { StorageFaultKind from wire::storage_fault::Kind { Disk, Unavailable, Unspecified } }
 string_enum! { RolloutPhase from wire::rollout::Phase {
@@ -46,6 +46,10 @@ responses! {
             VersionFile::new(&file.content.clone().unwrap_or_default(), &file.path)
         }),
     } optional {
+        /// turbo or base
+        variant: String = non_empty(&version.variant),
+        /// What decided the variant: setting, schedule, file_name or guess; absent if not recorded
+        variant_origin: String = non_empty(&version.variant_origin),
         /// With holders=true: the permanent members that have all of its files
         holders: Vec<u64> = None,
     };

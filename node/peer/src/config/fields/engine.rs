@@ -55,6 +55,19 @@ pub(super) const FIELDS: &[Field] = &[
         "A tokenizer.json. Empty: the model's own, else the one of Tongyi-MAI/Z-Image-Turbo from the hub."
     ),
     Field {
+        key: "engine.variant",
+        kind: super::Kind::Text,
+        expected: "auto, turbo or base",
+        doc: "Whether engine.model is Turbo (8 steps, no guidance) or the base model (50 steps, with\n\
+              guidance). Use base for De-Turbo. auto reads the model's schedule or its file's name,\n\
+              and warns if it must guess. A version that the node fetches has its own variant.",
+        set: |config, text| {
+            config.variant = ["turbo", "base"].into_iter().find(|variant| *variant == text);
+            config.variant.is_some() || text == "auto"
+        },
+        get: |config| super::quote(config.variant.unwrap_or("auto")),
+    },
+    Field {
         key: "engine.precision",
         kind: super::Kind::Text,
         expected: "auto, f32, bf16, q8_0 or int8",
@@ -94,8 +107,9 @@ pub(super) const FIELDS: &[Field] = &[
         TextEncoder::parse,
         TextEncoder::text,
         engine.text_encoder,
-        "Where a GPU engine keeps the text encoder. auto keeps as much on the GPU as fits. host frees 8\n\
-         GB of GPU memory, and copies one layer at a time to the GPU for each new prompt."
+        "Where a GPU engine keeps the text encoder. auto keeps it in the host's memory if that\n\
+         has room, and on the GPU too while no job needs the memory. device takes 8 GB of GPU\n\
+         memory for good. host copies one layer at a time to the GPU for each new prompt."
     ),
     number!(
         "engine.slots",

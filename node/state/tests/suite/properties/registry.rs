@@ -2,9 +2,10 @@
 
 use super::{Op, Step, config, job, node, op, play, submit};
 use crate::registry::rig::{abort, add, blob, manifest, plan, probed, report};
+use crate::registry::variants;
 use crate::story::apply_audited;
 use atelier_state::limits::FEATURES;
-use atelier_state::registry::{LoraFiles, RegistryChange, RolloutPlan, RolloutStep};
+use atelier_state::registry::{LoraFiles, RegistryChange, RolloutPlan, RolloutStep, VariantOrigin};
 use atelier_state::{Command, LogIndex, NodeId, RaiseFeatures, RegisterNode, Reply, Submit, place};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -107,6 +108,8 @@ pub(super) fn registry_op() -> impl Strategy<Value = Op> {
         1 => node().prop_map(|node| change(RegistryChange::Report(node, None))),
         1 => version().prop_map(|it| change(RegistryChange::Follow(manifest(it).id()))),
         2 => (name(), version(), any::<bool>()).prop_map(|(a, b, c)| change(add(a, b, c))),
+        1 => (node(), version(), select(&[VariantOrigin::Guess, VariantOrigin::Setting]))
+            .prop_map(|(node, own, origin)| change(variants::report(node.0, own, Some(origin)))),
         1 => name().prop_map(|name| change(RegistryChange::Remove(name.to_owned()))),
         2 => (version(), select(vec![0, 50, 100, 101]), any::<bool>(), 0..3_u64).prop_map(start),
         1 => (name(), proptest::option::of(lora))

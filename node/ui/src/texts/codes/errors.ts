@@ -174,6 +174,8 @@ export const errors: Record<string, string> = {
   mask_not_transparent: "蒙版中没有透明像素；请把要重绘的区域设为透明，或不使用蒙版",
 
   // Model versions.
+  variant_needs_level: "指定版本的模型类型需要集群达到功能级别 {needed}，目前是 {level}",
+  variant_origin_unknown: "variant_origin 是“{got}”，应为 setting、schedule、file_name、guess 或留空",
   registry_needs_level: "管理模型版本和 LoRA 需要集群达到功能级别 {needed}，目前是 {level}",
   pin_needs_level: "各节点的模型版本不同；指定版本需要集群达到功能级别 {needed}，目前是 {level}",
   model_not_registered: "没有名为“{name}”的模型版本；已注册的有：{available}",

@@ -16,6 +16,8 @@ export const findings: Record<string, string> = {
   check_webhooks: "Webhook 回调",
   check_engine: "引擎",
   check_device: "设备",
+  check_self_test: "自检",
+  check_model_variant: "模型类型",
   check_model: "模型",
   check_model_version: "模型版本",
   check_model_storage: "模型存储",
@@ -151,6 +153,18 @@ export const findings: Record<string, string> = {
   fix_use_gpu: "请排除原因（日志中也有说明）后重启 atelierd，或用 `--backend cpu` 明确选择 CPU",
   fix_reported_by: "节点 {node} 报告：{remedy}",
 
+  // The engine's self-test.
+  self_test_suspect: "引擎可能生成错误的图片或噪点",
+  workers_self_test_suspect: "{count} 个工作节点可能生成错误的图片或噪点",
+  self_test_direction: "去噪步骤没有指向测试图片（一致度 {percent} %）",
+  self_test_round_trip: "VAE 未能还原测试图片（PSNR {db} dB）",
+  fix_self_test_transformer:
+    "transformer 文件可能已损坏或转换有误，或 VAE 属于另一个模型；请检查 `atelierd plan` 列出的文件",
+  fix_self_test_vae: "VAE 文件可能已损坏或转换有误；请使用 Z-Image 的 ae.safetensors",
+  fix_self_test_model:
+    "权重可能未经训练或转换有误，或设备计算有误；请检查 `atelierd plan` 列出的文件，并用 `--backend cpu` 对比",
+  fix_self_test_uncertain: "如果图片看起来正常，可忽略此警告",
+
   // The model's files.
   model_loaded: "已加载 {model}",
   model_unchanged: "{model}，其 {count} 个文件与加载时相同",
@@ -173,6 +187,9 @@ export const findings: Record<string, string> = {
   version_mismatch: "此节点不会分到任务：它加载的是 {loaded}，而当前版本是 {active}",
   file_differs: "{path} 不同",
   version_not_stored: "无法存储 {version}（{reason}）",
+  variant_guessed: "{model} 正按 {variant} 类型运行，但这只是猜测；类型有误会导致图片质量差",
+  fix_variant:
+    "请将 engine.variant 设为 turbo 或 base，或用 `atelier model add --variant` 重新添加该版本；De-Turbo 需要 base",
   fix_version_mismatch:
     "请运行 `atelier model adopt NAME`，此节点会自动获取当前版本；或为它换上与其他节点相同的文件并重启",
   fix_version_pinned: "请等待节点获取并加载当前版本；可用 `atelier model status` 查看进度",

@@ -1,8 +1,9 @@
-//! Warns of the nodes and workers that compute on the CPU because their GPU is unusable.
+//! Warns of the engines that compute on the CPU beside a GPU, or whose self-test suggests wrong images.
 
 use std::time::Duration;
 
 use atelier_client::{Answer, Client, Survey};
+use atelier_health::{cpu_fallback, self_test};
 use atelier_proto::client::v1::{ListMembersRequest, atelier_client::AtelierClient};
 use tokio::time::timeout;
 
@@ -35,6 +36,7 @@ pub(crate) async fn warnings(client: &Client) -> Option<Vec<String>> {
     });
     let members = timeout(READ_TIMEOUT, read).await.ok()?.ok()?.members;
 
-    let findings = atelier_health::cpu_fallback::of_members(&members);
+    let mut findings = cpu_fallback::of_members(&members);
+    findings.extend(self_test::of_members(&members));
     Some(findings.iter().map(|finding| format!("{}; {}", finding.found, finding.fix)).collect())
 }

@@ -1,0 +1,52 @@
+//! The state of feature level 27: golden bytes and round trips.
+
+use super::level::{check_format, state_after};
+use super::*;
+use atelier_state::RaiseFeatures;
+use atelier_state::registry::{Blob, Manifest, NodeModels, RegistryChange, VariantOrigin};
+
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry27.txt");
+const GOLDEN_DIGEST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry27-digest.txt");
+
+fn manifest(family: &str, origin: VariantOrigin) -> Manifest {
+    let files = [("weights".to_owned(), Blob { digest: Digest([1; 32]), bytes: 9 })];
+    Manifest::new(family, files).expect("a valid path").with_variant_origin(Some(origin))
+}
+
+/// A node has guessed Turbo, and the same files are added as the base model.
+fn commands() -> Vec<(&'static str, Command)> {
+    let own = manifest("z-image-turbo", VariantOrigin::Guess);
+    let register = RegisterNode {
+        node: NodeId(1),
+        address: "http://a:1".to_owned(),
+        incarnation: 1,
+        slots: 1,
+        class: "cpu".to_owned(),
+        model: own.label().to_string(),
+        witness: false,
+        serves: None,
+    };
+    let models = NodeModels { own: Some(own), ..NodeModels::default() };
+    let manifest = manifest("z-image", VariantOrigin::Setting);
+    let add = RegistryChange::Add { name: "base".to_owned(), manifest, activates: false };
+
+    vec![
+        ("raise to 27", Command::RaiseFeatures(RaiseFeatures { level: 27 })),
+        ("register", Command::RegisterNode(register)),
+        ("report a guess", Command::registry(RegistryChange::Report(NodeId(1), Some(models)), 7)),
+        ("add with a setting", Command::registry(add, 8)),
+    ]
+}
+
+#[test]
+fn bytes_of_format_27_are_those_of_the_golden_file() {
+    let state = check_format(GOLDEN, &[], &commands());
+
+    let origins = state.registry().versions.iter().map(|it| it.manifest.variant_origin());
+    assert!(origins.eq([VariantOrigin::Guess, VariantOrigin::Setting].map(Some)));
+}
+
+#[test]
+fn the_digest_of_level_27_is_that_of_the_golden_file() {
+    check_golden(GOLDEN_DIGEST, &format!("digest: {}\n", state_after(&commands()).1.digest()));
+}
