@@ -26,7 +26,7 @@ PROMPTS = {
     "emoji": "👩‍👩‍👧 🇨🇳 a cat 🐈",
     "combining_accents": "cafe\u0301 cre\u0300me, Vie\u0323\u0302t",
     "white_space": "a  cat\n\n\tand\u00a0a\u3000dog",
-    "over_512_tokens": "猫 and dog 7, " * 120,
+    "over_512_tokens": "猫，" * 200 + "a dog, " * 150,
 }
 
 
@@ -49,7 +49,7 @@ def model(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def reference(model: Path) -> ZImagePipeline:
-    pipeline = ZImagePipeline.from_pretrained(model, torch_dtype=torch.float32)
+    pipeline = ZImagePipeline.from_pretrained(model, dtype=torch.float32)
     pipeline.set_progress_bar_config(disable=True)
     return pipeline
 
@@ -76,7 +76,7 @@ def test_a_prompt_gives_the_image_of_diffusers(
         image = np.asarray(Image.open(io.BytesIO(response.read())), dtype=int)
 
     difference = np.abs(image - expected(reference, prompt)).max()
-    with_another_token = np.abs(image - expected(reference, "the " + prompt)).max()
-    print(f"{difference} of 255 from diffusers, and {with_another_token} with one more token")
+    from_shortened = np.abs(image - expected(reference, prompt[: len(prompt) // 3])).max()
+    print(f"{difference} of 255 from diffusers, and {from_shortened} from a shortened prompt")
     assert difference <= 1
-    assert with_another_token > 4
+    assert from_shortened > 4

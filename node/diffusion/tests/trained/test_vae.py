@@ -44,7 +44,8 @@ def test_the_sanity_check_does_not_suspect_the_vae(
     programs: Path, model_with_vae: Path, tmp_path: Path
 ) -> None:
     command = [programs / "examples/draw", "--model", model_with_vae, "--prompt", "", "--json"]
-    command += ["--steps", "1", "-o", tmp_path / "image.png", "--sanity-image", tmp_path / "ball.png"]
+    command += ["--steps", "1", "-o", tmp_path / "image.png"]
+    command += ["--sanity-image", tmp_path / "ball.png"]
 
     output = subprocess.run(command, check=True, capture_output=True, timeout=1200).stdout
 
