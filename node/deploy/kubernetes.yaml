@@ -136,6 +136,7 @@ spec:
               cpu: "1"
               # 2Gi for the node, and 8Gi for the text encoder, which stays in host memory on most GPUs. Add 8Gi for each
               # further GPU. Without a GPU, request 2Gi plus what `atelierd plan` reports for the engine.
+              # A GPU of 16 to 24 GB uses more for large jobs if it is free; a memory limit bounds that.
               memory: 10Gi
             # With ATELIER_ENGINE_BACKEND above, and an image with CUDA; see docs/guides/docker.md.
             # limits: {nvidia.com/gpu: 1}

@@ -122,7 +122,7 @@ impl<B: Kernels> Pipeline<B> {
         let name = format!("{LAYERS}.0.after_proj.weight");
         let matrix = Wanted { name, shape: vec![dim, dim], is_used: true, stack: None };
         // Beside INT8 the adaLN layers are in Q8_0, which is slightly larger.
-        let beside_int8 = (self.int8 == Int8Layers::All).then_some(Encoding::Q8_0);
+        let beside_int8 = (self.int8 != Int8Layers::None).then_some(Encoding::Q8_0);
         let stored = self.control_encoding.clone().or(beside_int8).unwrap_or(Encoding::Bf16);
         let bytes = self.weight_bytes(vec![matrix], &|_| stored.clone()).transformer;
         Some(ControlNetCapacity {

@@ -16,10 +16,7 @@ use crate::plan::{
 use crate::storage::{Format, Formats, Int8Layers, PrecisionChoice, Storage};
 use crate::weights::Precision;
 
-/// On a CPU, `auto` keeps a model in F32 if it takes at most this much that way.
-const SMALL_BYTES_MAX: u64 = 4_000_000_000;
-
-/// What a CPU engine with such a model needs beside its weights and its image. The plan reserves
+/// What a CPU engine with a small model needs beside its weights and its image. The plan reserves
 /// more, which is sized for a GPU.
 const SMALL_RUNTIME_BYTES: u64 = 300_000_000;
 
@@ -99,7 +96,6 @@ impl Setup {
 
         let available = settings.memory_bytes.or(free).unwrap_or(u64::MAX / 2);
         let uniform = |choice| Formats::uniform(Format::of(choice, Precision::F32));
-        let mixed = |text| mixed_int8(survey, Format::of(text, Precision::F32));
         let fit = |formats: Formats| {
             let (weights, place) = (survey.bytes(formats), Some(Placement::Device));
             MemoryPlan::fit_weights(survey.config, &weights, Precision::F32, place, available)
@@ -109,12 +105,10 @@ impl Setup {
             fit(formats).is_ok_and(|it| it.has_headroom(survey.config, Precision::F32, available))
         };
 
-        let dense = survey.bytes(uniform(F32));
-        let is_small = dense.text_encoder + dense.transformer + dense.vae <= SMALL_BYTES_MAX;
+        let int8 = auto_int8(survey, Precision::F32);
         let formats = match asked {
-            Auto if survey.is_rotated && has_headroom(mixed(Bf16)) => mixed(Bf16),
-            Auto if survey.is_rotated && fit(mixed(Q8_0)).is_ok() => mixed(Q8_0),
-            Auto if is_small && fit(uniform(F32)).is_ok() => uniform(F32),
+            Auto if survey.is_rotated && fit(int8).is_ok() => int8,
+            Auto if survey.is_small() && fit(uniform(F32)).is_ok() => uniform(F32),
             Auto if has_headroom(uniform(Bf16)) => uniform(Bf16),
             Auto => uniform(Q8_0),
             asked => uniform(asked),
@@ -143,10 +137,14 @@ impl Setup {
 /// Returns the formats in which `auto` uses INT8.
 ///
 /// Quantisers keep a layer wide because it has very large channels. So do the text encoder's last
-/// layers, which are under 1 % of the arithmetic.
-fn mixed_int8(survey: &Survey, text_encoder: Format) -> Formats {
-    let int8 = if survey.is_rotated { Int8Layers::AsStored } else { Int8Layers::All };
-    Formats { main: Format { storage: Storage::Narrow, int8, ..text_encoder }, text_encoder }
+/// layers, which are under 1 % of the arithmetic. The free memory has no say, so that engines which
+/// report the same precision give the same images.
+fn auto_int8(survey: &Survey, precision: Precision) -> Formats {
+    let text_encoder = if survey.is_small() { Storage::Narrow } else { Storage::Q8_0 };
+    Formats {
+        main: Format { precision, storage: Storage::Narrow, int8: Int8Layers::AsStored },
+        text_encoder: Format { precision, storage: text_encoder, int8: Int8Layers::None },
+    }
 }
 
 /// What helps when a model does not fit in this storage.

@@ -69,7 +69,7 @@ pub enum Storage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Int8Layers {
     None,
-    /// Those that the file stores for such products.
+    /// Those that the file stores for such products, or all if it stores none so.
     AsStored,
     All,
 }
@@ -127,11 +127,10 @@ impl Formats {
     /// Returns what the determinism class must say beside the precision's name.
     pub(crate) fn class_suffix(self) -> String {
         let Self { main, text_encoder } = self;
-        let layers = if main.int8 == Int8Layers::AsStored { "-stored" } else { "" };
         if text_encoder == main {
             String::new()
         } else {
-            format!("{layers}-text-{}", text_encoder.choice())
+            format!("-text-{}", text_encoder.choice())
         }
     }
 }

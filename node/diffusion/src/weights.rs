@@ -450,7 +450,8 @@ impl<B: Kernels> Weights<B> {
             Int8Layers::None => BTreeMap::new(),
             _ => int8::groups(&self.layout, |wanted| self.stored_group(wanted)),
         };
-        if layers == Int8Layers::AsStored {
+        let is_rotated = self.layout.iter().any(|one| self.stored_group(one).is_some());
+        if layers == Int8Layers::AsStored && is_rotated {
             // The parts of a fused layer are a single product, so one wide part keeps all wide.
             let wide = self.layout.iter().filter(|one| !self.is_stored_for_int8(one));
             let wide: BTreeSet<&str> = wide.map(Wanted::layer).collect();

@@ -80,7 +80,8 @@ workers:
   resources:
     requests:
       cpu: "2"
-      # 2Gi for the node, and 8Gi for each GPU's text encoder.
+      # 2Gi for the node, and 8Gi for each GPU's text encoder. A GPU of 16 to 24 GB uses more for large jobs if it
+      # is free; a memory limit bounds that.
       memory: 10Gi
   # The rest are as for the voters.
   serviceAccountName: ""

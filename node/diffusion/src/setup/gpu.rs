@@ -4,11 +4,14 @@
 //! way to jobs: the host keeps the text encoder, and as many of the transformer's layers as it takes
 //! to match a GPU that is just too small for this precision. They stay on the GPU too while no job
 //! needs their memory.
+//!
+//! The precision does not depend on the host's spare memory. So if the host cannot hold those weights,
+//! the rule holds only among GPUs of one precision.
 
 #[cfg(test)]
 mod tests;
 
-use super::{Setup, Survey, advice, mixed_int8};
+use super::{Setup, Survey, advice, auto_int8};
 use crate::plan::{MemoryPlan, Placement, PlanError};
 use crate::storage::PrecisionChoice::{self, Auto, Bf16, F32, Int8, Q8_0};
 use crate::storage::{Format, Formats};
@@ -16,6 +19,10 @@ use crate::weights::Precision;
 
 /// Host memory that is left to the node and the system by weights that need not be there.
 const HOST_RESERVE_BYTES: u64 = 4_000_000_000;
+
+/// Memory for two of the largest ControlNets, the largest guided image and 4 GB of LoRAs. The host
+/// keeps no weights for a GPU that has this much beside all of them.
+const AMPLE_WORK_BYTES: u64 = 24_000_000_000;
 
 /// The major compute capabilities on which cuBLAS is clearly faster in INT8 than in BF16. On Hopper
 /// and on the data centres' Blackwell it is reported to be no faster, or slower.
@@ -62,7 +69,7 @@ impl Gpu {
         };
 
         let formats = |choice| match choice {
-            Int8 if asked == Auto => self.int8_formats(survey, may_stream, host_bytes),
+            Int8 if asked == Auto => auto_int8(survey, Precision::Bf16),
             _ => Formats::uniform(Format::of(choice, Precision::Bf16)),
         };
         let task = Task {
@@ -79,6 +86,10 @@ impl Gpu {
         }
 
         setup.keeps_text_layers = text_encoder.is_none() && setup.plan.placement == Placement::Host;
+        if setup.keeps_text_layers {
+            // A larger GPU holds the text encoder, and has no more than this.
+            setup.work_bytes_max = setup.work_bytes_max.min(Some(AMPLE_WORK_BYTES));
+        }
         Ok(setup.with_host(survey.config, host_free))
     }
 
@@ -106,16 +117,6 @@ impl Gpu {
         } else {
             (vec![Bf16, Int8, Q8_0], vec![Int8, Q8_0])
         }
-    }
-
-    /// Returns `auto`'s INT8, with the text encoder in 16 bits if that takes no memory from jobs.
-    fn int8_formats(self, survey: &Survey, may_stream: bool, host_bytes: u64) -> Formats {
-        let [wide, narrow] =
-            [Bf16, Q8_0].map(|text| mixed_int8(survey, Format::of(text, Precision::Bf16)));
-        let weights = survey.bytes(wide).on_gpu();
-        let available = if may_stream { host_bytes } else { self.memory_bytes };
-        let needed = weights.text_encoder + weights.transformer + 2 * weights.staging;
-        if needed + HOST_RESERVE_BYTES <= available { wide } else { narrow }
     }
 }
 
@@ -165,7 +166,13 @@ impl Task<'_> {
             MemoryPlan::fit_weights(self.survey.config, &weights, precision, Some(place), gpu_bytes)
         };
 
-        let mut plan = fit(self.text_encoder.unwrap_or(Placement::Host)).map_err(|error| {
+        let is_ample = |plan: MemoryPlan| plan.left_for_work(gpu_bytes) >= AMPLE_WORK_BYTES;
+        let usual = if fit(Placement::Device).is_ok_and(is_ample) {
+            Placement::Device
+        } else {
+            Placement::Host
+        };
+        let mut plan = fit(self.text_encoder.unwrap_or(usual)).map_err(|error| {
             let host_would_help = !self.is_integrated && fit(Placement::Host).is_ok();
             if host_would_help { error } else { PlanError { advice: advice(storage), ..error } }
         })?;

@@ -13,6 +13,9 @@ use crate::source::ModelSource;
 use crate::storage::{Format, Formats, Int8Layers, Storage};
 use crate::weights::{Encoding, Precision, Wanted, int8};
 
+/// A model is small if it takes at most this much in F32.
+const SMALL_BYTES_MAX: u64 = 4_000_000_000;
+
 /// What the choice of a precision needs to know of a model.
 pub(crate) struct Survey<'a> {
     pub(super) config: &'a PipelineConfig,
@@ -77,15 +80,21 @@ impl<'a> Survey<'a> {
             let is_text_encoder = layout.text_encoder.contains(one);
             let (stored, int8) = match (&encoding, groups.contains_key(&one.name)) {
                 (Encoding::I8, true) if !is_text_encoder => (Encoding::Q8_0, Int8Layers::AsStored),
-                (Encoding::I8, true) => (Encoding::Bf16, Int8Layers::All),
+                (Encoding::I8, true) => (Encoding::Bf16, Int8Layers::AsStored),
                 (Encoding::I8, false) => (Encoding::Bf16, Int8Layers::None),
-                (_, true) => (encoding.clone(), Int8Layers::All),
+                (_, true) => (encoding.clone(), Int8Layers::AsStored),
                 (_, false) => (encoding.clone(), Int8Layers::None),
             };
             (one.name.clone(), Tensor { stored, int8, is_text_encoder })
         };
         let tensors = all.iter().map(tensor).collect();
         Self { config, layout, tensors, is_rotated: encoding == Encoding::I8 }
+    }
+
+    /// Whether the model is so small that narrower weights save nothing worth their error.
+    pub(super) fn is_small(&self) -> bool {
+        let dense = self.bytes(Formats::uniform(Format::dense(Precision::F32)));
+        dense.text_encoder + dense.transformer + dense.vae <= SMALL_BYTES_MAX
     }
 
     fn typical(&self) -> Option<&Wanted> {
@@ -124,7 +133,7 @@ impl<'a> Survey<'a> {
         let Format { precision, storage, int8 } = formats.main;
         let beside = self.typical().and_then(|one| encoding_beside(self.encoding(one, formats)));
         let groups = int8::groups(tensors, |_| None);
-        let stored = |one: &Wanted| match int8 == Int8Layers::All && groups.contains_key(&one.name)
+        let stored = |one: &Wanted| match int8 != Int8Layers::None && groups.contains_key(&one.name)
         {
             true => Encoding::I8,
             false => beside.clone().unwrap_or(Encoding::Bf16),

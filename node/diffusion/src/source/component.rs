@@ -17,8 +17,9 @@ pub(super) struct Component {
     pub(super) stem: &'static str,
     /// Its file name in ComfyUI.
     pub(super) example: &'static str,
-    /// The subfolders that are searched for it: those of ComfyUI, diffusers, Forge and SwarmUI.
-    pub(super) folders: &'static [&'static str],
+    /// The subfolders that are searched for it, in two rounds: those of ComfyUI and diffusers, then
+    /// those of Forge and SwarmUI. A tree that several programs share may have a copy in each.
+    pub(super) folders: [&'static [&'static str]; 2],
     /// Its published `config.json`.
     pub(super) published: &'static str,
 }
@@ -29,7 +30,7 @@ pub(super) const TRANSFORMER: Component = Component {
     flag: "--transformer",
     stem: "diffusion_pytorch_model",
     example: "z_image_turbo_bf16.safetensors",
-    folders: &["diffusion_models", "unet", "checkpoints", "transformer", "Stable-diffusion"],
+    folders: [&["diffusion_models", "unet", "checkpoints", "transformer"], &["Stable-diffusion"]],
     published: published::TRANSFORMER,
 };
 
@@ -39,7 +40,7 @@ pub(super) const TEXT_ENCODER: Component = Component {
     flag: "--text-encoder-file",
     stem: "model",
     example: "qwen_3_4b.safetensors",
-    folders: &["text_encoders", "clip", "text_encoder"],
+    folders: [&["text_encoders", "clip", "text_encoder"], &[]],
     published: published::TEXT_ENCODER,
 };
 
@@ -49,7 +50,7 @@ pub(super) const VAE: Component = Component {
     flag: "--vae",
     stem: "diffusion_pytorch_model",
     example: "ae.safetensors",
-    folders: &["vae", "VAE"],
+    folders: [&["vae"], &["VAE"]],
     published: published::VAE,
 };
 

@@ -149,15 +149,15 @@ fn is_diffusers(path: &Path) -> bool {
 }
 
 fn has_components(folder: &Path) -> bool {
-    let mut names = [TRANSFORMER, TEXT_ENCODER, VAE].into_iter().flat_map(|c| c.folders);
+    let mut names = [TRANSFORMER, TEXT_ENCODER, VAE].into_iter().flat_map(|c| c.folders.concat());
     names.any(|name| folder.join(name).is_dir())
 }
 
 /// The `models` folder above a folder such as `models/diffusion_models/z-image`.
 fn enclosing_models_folder(folder: &Path) -> Option<PathBuf> {
     let is_inside = |folder: &&Path| {
-        let mut siblings = TEXT_ENCODER.folders.iter().chain(VAE.folders);
-        TRANSFORMER.folders.iter().any(|name| folder.ends_with(name))
+        let mut siblings = [TEXT_ENCODER, VAE].into_iter().flat_map(|c| c.folders.concat());
+        TRANSFORMER.folders.concat().iter().any(|name| folder.ends_with(name))
             && siblings.any(|name| folder_of(folder).join(name).is_dir())
     };
     folder.ancestors().take(ANCESTORS_MAX).find(is_inside).map(|found| folder_of(found).into())

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | a setting | as set | setting |
 //! | the model's own schedule, or else its name | as that says | schedule, or file name |
-//! | the same, against a schedule beside the file | Turbo | guess |
+//! | the same, against a schedule beside the file, or a custom one in its directory | Turbo | guess |
 //! | only a schedule in its folder or directory | as that says | schedule; guess if it may be another model's |
 //! | none | Turbo | guess |
 
@@ -96,7 +96,9 @@ impl<'a> Evidence<'a> {
             None => Variant::of_name(&self.set.name()).map(|it| (it, VariantOrigin::FileName)),
         };
         if let Some((variant, origin)) = stated {
-            let conflicts = self.beside.as_ref().is_some_and(|it| variant_of(it) != variant);
+            // A directory that only lends its other components has one of the published schedules.
+            let custom = self.of_directory.as_ref().filter(|it| !variant.rejects(&it.config));
+            let conflicts = self.beside.iter().chain(custom).any(|it| variant_of(it) != variant);
             return if conflicts {
                 (Variant::Turbo, VariantOrigin::Guess)
             } else {

@@ -66,11 +66,13 @@ pub(super) fn in_shared_folders(
     let mut search = Search::new(component, requirement);
     for base in bases {
         search.visit(base, 0);
-        for folder in component.folders.iter().map(|name| base.join(name)).filter(|f| f.is_dir()) {
-            search.visit(&folder, DEPTH_MAX);
-        }
-        if let Some(set) = search.only()? {
-            return Ok(set);
+        for names in component.folders {
+            for folder in names.iter().map(|name| base.join(name)).filter(|f| f.is_dir()) {
+                search.visit(&folder, DEPTH_MAX);
+            }
+            if let Some(set) = search.only()? {
+                return Ok(set);
+            }
         }
     }
     Err(LoadError::Source(SourceError::NotFound {

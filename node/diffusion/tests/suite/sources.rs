@@ -177,6 +177,21 @@ fn the_model_folders_of_forge_and_swarmui_are_found() {
 }
 
 #[test]
+fn copies_in_the_folders_of_forge_do_not_make_comfyuis_files_ambiguous() {
+    let tree = comfyui(&recipe(&SMALL), None);
+    let files = || ModelSource::of_directory(tree.path()).expect("located").files();
+    let expected = files();
+
+    for (file, folder) in [(TRANSFORMER, "models/Stable-diffusion"), (VAE, "models/VAE")] {
+        let folder = tree.path().join(folder);
+        fs::create_dir(&folder).expect("a folder");
+        fs::copy(tree.path().join(file), folder.join("copy.safetensors")).expect("a copy");
+    }
+
+    assert_eq!(files(), expected);
+}
+
+#[test]
 fn accidents_in_a_diffusers_directory_load_or_name_their_cause() {
     let copy = Copy::new();
     let (expected, paths) = (copy.picture(), model(copy.path("")));

@@ -92,6 +92,18 @@ fn a_schedule_does_not_turn_a_neighbouring_turbo_file_into_the_base_model() {
 }
 
 #[test]
+fn a_name_overrides_a_directorys_published_schedule_but_is_doubted_against_a_custom_one() {
+    let (copy, file) = (Copy::new(), Loose::new(&["z_image_base_distilled"], None));
+    let transformer = Some(file.copy.path("transformer/z_image_base_distilled.safetensors"));
+    let paths = ModelPaths { transformer, ..model(copy.path("")) };
+    assert_eq!(check(&paths, None), (Base, FileName, 6.0));
+
+    copy.set(SCHEDULE, "shift", 2.into());
+
+    assert_eq!(check(&paths, None), (Turbo, Guess, 2.0));
+}
+
+#[test]
 fn the_setting_overrides_all_evidence() {
     for (name, beside) in [("z_image_turbo", None), ("z_image_bf16", Some(6.0)), ("mix", Some(3.0))]
     {

@@ -65,16 +65,20 @@ fn an_integrated_gpu_streams_nothing() {
 }
 
 #[test]
-fn autos_int8_rounds_neither_the_text_encoder_nor_what_a_rotated_file_keeps_wide() {
-    for (files, host_gb, layers, text_encoder) in [
-        (Encoding::I8, 64, Int8Layers::AsStored, Bf16),
-        (Encoding::I8, 14, Int8Layers::AsStored, Q8_0),
-        (Encoding::Bf16, 64, Int8Layers::All, Bf16),
-        (Encoding::Bf16, 14, Int8Layers::All, Q8_0),
-    ] {
+fn autos_int8_leaves_the_text_encoder_in_q8_0_whatever_the_host_has_free() {
+    for (files, host_gb) in [(Encoding::I8, 64), (Encoding::I8, 14), (Encoding::Bf16, 64)] {
         let formats = auto(gpu(8, 11.6), files, host_gb * GB).expect("it fits").formats;
-        assert_eq!((formats.main.int8, formats.text_encoder.choice()), (layers, text_encoder));
+        assert_eq!(
+            (formats.main.int8, formats.text_encoder.choice()),
+            (Int8Layers::AsStored, Q8_0)
+        );
     }
+}
+
+#[test]
+fn a_gpu_that_fits_every_job_beside_the_whole_model_takes_no_host_memory_for_weights() {
+    let setup = auto(gpu(8, 47.4), Encoding::Bf16, 64 * GB).expect("it fits");
+    assert_eq!((setup.plan.placement, setup.streamed_layers.count), (Placement::Device, 0));
 }
 
 /// The published ControlNets: lite, 1.0 and 2.1.
@@ -134,8 +138,8 @@ fn accepted(survey: &Survey, setup: &Setup, jobs: &[Job]) -> Vec<Job> {
 #[test]
 fn more_memory_never_fits_fewer_jobs() {
     let (config, jobs) = (published_config(), jobs());
-    // Every choice is made below 28 GB. The step is shorter than a layer, and prime to its size.
-    let sizes = (7_500..28_000).step_by(131).chain((28_000..=80_000).step_by(4_000));
+    // Precisions and streamed layers are chosen below 28 GB. The step is shorter than a layer.
+    let sizes = (7_500..28_000).step_by(131).chain((28_000..=80_000).step_by(2_000));
     let cases = [
         (Encoding::Bf16, 8, Auto, 28),
         (Encoding::Bf16, 9, Auto, 64),
@@ -144,23 +148,34 @@ fn more_memory_never_fits_fewer_jobs() {
         (Encoding::I8, 12, Auto, 14),
         (Encoding::Bf16, 8, Bf16, 14),
         (Encoding::Bf16, 8, Int8, 8),
+        (Encoding::Bf16, 8, Auto, 14),
+        (Encoding::Bf16, 8, Auto, 8),
     ];
 
     cases.into_par_iter().for_each(|(files, capability, asked, host_gb)| {
         let survey = Survey::uniform(&config, files.clone());
-        let mut before = Vec::new();
+        let (mut before, mut work_before, mut precision_before) = (Vec::new(), None, None);
         for megabytes in sizes.clone() {
             let gpu = Gpu { memory_bytes: megabytes * 1_000_000, ..gpu(capability, 0.0) };
             let setup = gpu.setup(&survey, None, asked, Some(host_gb * GB));
             let now = setup.as_ref().map_or(Vec::new(), |setup| accepted(&survey, setup, &jobs));
+
+            // This host cannot hold what 16-bit weights take more than 8-bit ones.
+            let precision = setup.as_ref().ok().map(|setup| setup.formats.main.choice());
+            let is_host_short = files == Encoding::Bf16 && asked == Auto && host_gb < 28;
+            if is_host_short && precision == Some(Bf16) && precision_before != precision {
+                (before, work_before) = (Vec::new(), None);
+            }
 
             let case = format!("{files} as {asked} on {gpu:?}, host of {host_gb} GB");
             assert_eq!(before.iter().find(|job| !now.contains(job)), None, "{case}");
             if let Ok(setup) = setup {
                 assert!(setup.plan.device_bytes() <= gpu.memory_bytes, "{case}");
                 assert!(setup.host_bytes() <= host_gb * GB, "{case}");
+                assert!(setup.work_bytes_max >= work_before, "{case}");
+                work_before = setup.work_bytes_max;
             }
-            before = now;
+            (before, precision_before) = (now, precision);
         }
         assert_eq!(before.len(), jobs.len(), "80 GB fit every job");
     });
