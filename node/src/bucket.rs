@@ -14,7 +14,7 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use atelier_artifacts::models::bucket::{download_version, find_version};
 use atelier_blobs::{self as blobs, S3File, S3Folder, StorageSettings};
-use atelier_diffusion::Variant;
+use atelier_engine::model_files::Manifest;
 use atelier_files::atomic::{self, Durability};
 use atelier_peer::config::{Config, Faults, Sources};
 use futures_util::{StreamExt, stream};
@@ -43,11 +43,11 @@ pub(crate) fn split_version(url: &str) -> Option<(&str, &str)> {
 }
 
 /// Downloads what the cache lacks of a folder, a file or an uploaded version, and returns its path.
-/// A version comes with its variant.
+/// A version comes with its manifest.
 ///
 /// # Errors
 /// The settings lack keys, or the storage or the disk fails. The next call resumes.
-pub(crate) fn download(url: &str, sources: &Sources) -> Result<(PathBuf, Option<Variant>)> {
+pub(crate) fn download(url: &str, sources: &Sources) -> Result<(PathBuf, Option<Manifest>)> {
     ensure!(StorageSettings::is_url(url), "expected s3://BUCKET/PREFIX, without keys");
     let (settings, cache) = (settings(sources)?.with_url(url), cache_directory()?);
     let unwritable = || format!("cannot write to {}; set XDG_CACHE_HOME", cache.display());
@@ -103,11 +103,11 @@ async fn version(
     name: &str,
     cache: &Path,
     progress: Progress<'_>,
-) -> Result<(PathBuf, Option<Variant>)> {
+) -> Result<(PathBuf, Option<Manifest>)> {
     let bucket = blobs::open(settings)?;
     let manifest = find_version(&*bucket, name).await?;
     let path = download_version(&*bucket, &manifest, &cache.join("models"), progress).await?;
-    Ok((path, manifest.variant().and_then(|variant| variant.parse().ok())))
+    Ok((path, Some(manifest)))
 }
 
 async fn folder(

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use atelier_state::registry::VariantOrigin;
 use serde::Serialize;
 
 use crate::cli::Files;
@@ -14,7 +15,7 @@ use crate::{bucket, download, locate};
 struct Report<'a> {
     family: &'a str,
     variant: String,
-    /// Absent where the variant is that of an uploaded version, whose origin is not in the bucket.
+    /// Absent for an uploaded version whose origin was not recorded.
     #[serde(skip_serializing_if = "Option::is_none")]
     variant_origin: Option<&'static str>,
     files: Vec<File<'a>>,
@@ -40,17 +41,18 @@ pub(crate) fn run(arguments: &Files) -> Result<ExitCode> {
     let overrides =
         [&mut paths.tokenizer, &mut paths.vae, &mut paths.text_encoder, &mut paths.transformer];
     let is_whole_version = is_version && overrides.iter().all(|path| path.is_none());
-    let mut uploaded_variant = None;
+    let mut uploaded = None;
     for path in overrides.into_iter().chain([&mut paths.model]).flatten() {
         if let Some(url) = bucket::url_of(path) {
-            (*path, uploaded_variant) = bucket::download(url, &arguments.sources()?)?;
+            (*path, uploaded) = bucket::download(url, &arguments.sources()?)?;
         }
     }
 
     // The model was downloaded last. Its variant says nothing of another transformer.
     let setting = arguments.model.variant;
-    let is_uploaded = is_version && paths.transformer.is_none() && setting.is_none();
-    let variant = if is_uploaded { uploaded_variant } else { setting };
+    let uploaded =
+        uploaded.filter(|_| is_version && paths.transformer.is_none() && setting.is_none());
+    let variant = setting.or_else(|| uploaded.as_ref()?.variant()?.parse().ok());
 
     download::log_to_stderr();
     let source = locate::in_foreground(&paths, variant, &|_| Ok(()))?;
@@ -63,10 +65,11 @@ pub(crate) fn run(arguments: &Files) -> Result<ExitCode> {
     let mut files: Vec<_> = manifest.paths().map(|(path, source)| File { path, source }).collect();
     files.sort_by_key(|file| file.path);
 
+    let origin = uploaded.map_or(Some(model::variant_origin(&source)), |it| it.variant_origin());
     let report = Report {
         family,
         variant: source.variant().to_string(),
-        variant_origin: (!is_uploaded).then(|| model::variant_origin(&source).code()),
+        variant_origin: origin.map(VariantOrigin::code),
         files,
     };
     println!("{}", serde_json::to_string(&report)?);

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::connection::reader::furthest;
+use crate::cli::output::text::note;
 
 /// How long the warnings may delay a command.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,8 +29,15 @@ pub(crate) async fn details(context: &Context, survey: &Survey) -> Option<Vec<St
     warnings(&context.client_of(address, PATIENCE_ASK).ok()?).await
 }
 
+/// Prints the warnings, if the members can be read.
+pub(crate) async fn print(client: &Client) {
+    for warning in warnings(client).await.unwrap_or_default() {
+        note(&format!("warning: {warning}"));
+    }
+}
+
 /// Returns one warning for each cause; `None` if the members cannot be read.
-pub(crate) async fn warnings(client: &Client) -> Option<Vec<String>> {
+async fn warnings(client: &Client) -> Option<Vec<String>> {
     let read = client.read_wire(ListMembersRequest {}, |line, request| async move {
         let mut rpc = AtelierClient::new(line).max_decoding_message_size(REPLY_BYTES_MAX);
         rpc.list_members(request).await

@@ -54,6 +54,7 @@ use crate::reply::{LogIndex, Refusal, Reply};
 use crate::state::State;
 use crate::usage::Consumption;
 use crate::validate;
+use crate::warning;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -247,6 +248,10 @@ impl State {
             let is_repeat = job.phase == Phase::Succeeded && job.artifacts == complete.artifacts;
             return repeat_or_over(job, is_repeat);
         }
+        let warnings = match self.variant_change(job) {
+            Some(change) => warning::bounded(complete.warnings.iter().cloned().chain([change])),
+            None => complete.warnings.clone(),
+        };
         self.count_usage(complete, consumed);
         self.count_rollout_success(index, complete.job, complete.finished_ms);
         if self.features.0 >= features::STARS && consumed.engine_us > 0 {
@@ -255,7 +260,7 @@ impl State {
         }
         self.change(complete.job, |job| {
             job.artifacts = complete.artifacts.clone();
-            job.engine_warnings = complete.warnings.clone();
+            job.engine_warnings = warnings;
             job.artifacts.iter_mut().for_each(|it| mutants::in_map_order(&mut it.holders));
             job.finish(Phase::Succeeded, index, mutants::clock_ms(complete.finished_ms));
         });

@@ -74,6 +74,8 @@ async fn a_version_is_added_from_a_folder_a_file_or_a_backup_in_a_bucket() {
     assert_eq!(id_of(&[&url]), id);
     cluster.cli(&["model", "remove", "v2"]);
     assert_eq!(id_of(&[&format!("{}/{uploaded}", minio.url())]), id);
+    let listed = cluster.cli(&["model", "list"]);
+    assert_eq!(find(&listed["versions"], "name", "v2")["variant_origin"], "schedule");
     cluster.cli(&["model", "remove", "v2"]);
     assert!(id_of(&[toy.to_str().unwrap(), "--transformer", &file]).is_string());
 }

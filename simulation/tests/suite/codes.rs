@@ -54,12 +54,13 @@ deadline_missed | 504 | The job that the request waited for missed its [deadline
 ";
 
 /// The warnings of the engine and the state machine, which have no catalog.
-const OTHER_WARNINGS: [(&str, &str); 11] = [
+const OTHER_WARNINGS: [(&str, &str); 12] = [
     ("prompt_truncated", "the model reads only the start of the prompt; put what matters first"),
     ("vae_tiled", "the worker lacked memory, so the VAE ran in tiles; colours may be uneven"),
     ("cpu_fallback", "the worker computed on the CPU because its GPU is unusable"),
     ("self_test_suspect", "the worker's self-test suggests that its images are wrong or noise"),
     ("variant_guessed", "the model's variant, Turbo or base, is a guess; set engine.variant"),
+    ("variant_changed", "a rollout changed the variant after the job got its steps and guidance"),
     ("outputs_skipped", "ComfyUI skipped some outputs, whose nodes are invalid or blocked"),
     ("file_not_returned", "a workflow's node listed no file; what it saved is only on the server"),
     ("previews_dropped", "a workflow's result has 256 files, and lacks its further previews"),

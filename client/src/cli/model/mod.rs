@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use crate::cli::connection::context::{Context, PATIENCE_ASK, PATIENCE_CHANGE};
 use crate::cli::connection::reader::{Reader, furthest};
+use crate::cli::engine_warnings;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::holders::Holders;
 use crate::cli::output::json::model::ModelsView;
@@ -40,6 +41,7 @@ pub(crate) async fn run(context: &Context, command: ModelCommand) -> Result<Exit
         ModelCommand::Status(stale) => {
             let reader = Reader::new(context, stale).await?;
             let models = reader.client.models().await.map_err(refused)?;
+            engine_warnings::print(&reader.client).await;
             show(context, &reader, models, &Holders::default(), |it| status::print(context, it))
         }
         ModelCommand::Adopt { name, audit } => {

@@ -61,7 +61,7 @@ pub(super) fn warnings(models: &Models, rollout: &Rollout) -> Vec<String> {
     {
         warnings.push(format!(
             "the model family changes from {from} to {to}; their default steps and guidance \
-             differ, so check the values that clients send"
+             differ, so check the values that clients send; queued jobs keep theirs"
         ));
     }
     warnings.extend(describe::guessed_variant(models, &rollout.to));

@@ -7,6 +7,7 @@ use super::follow::{Follower, Step};
 use super::poll::Poller;
 use super::{describe, plan, refused, report};
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
+use crate::cli::engine_warnings;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::text::note;
 
@@ -85,6 +86,7 @@ async fn conclude(
     if !follower.rollout.phase.is_terminal() || follower.rollout.phase == goal {
         waited?;
         describe::promotion(&follower.rollout).inspect(|line| note(line));
+        engine_warnings::print(client).await;
         return report(context, models, &format!("{ended}\nactive: {active}"));
     }
     report(context, models, &format!("active: {active}"))?;

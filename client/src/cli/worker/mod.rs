@@ -46,9 +46,7 @@ async fn list(context: &Context, reader: Reader) -> Result<Exit, Failure> {
         .iter()
         .any(|worker| worker.cpu_fallback.is_some() || worker.self_test_warning.is_some())
     {
-        for warning in engine_warnings::warnings(&reader.client).await.unwrap_or_default() {
-            note(&format!("warning: {warning}"));
-        }
+        engine_warnings::print(&reader.client).await;
     }
     reader.told();
     Ok(Exit::Ok)

@@ -8,9 +8,9 @@ use super::{ModelPaths, SourceError};
 use crate::loading::LoadError;
 use crate::weights::files::{FileSet, Listing};
 
-/// Where the `models` folder is: in an installation of ComfyUI, in its portable build, and in
-/// Comfy-Org's repositories.
-const MODELS_FOLDERS: [&str; 3] = ["models", "ComfyUI/models", "split_files"];
+/// Where the `models` folder is: in an installation of ComfyUI or Forge, in its portable build, in
+/// Comfy-Org's repositories, and in an installation of SwarmUI.
+const MODELS_FOLDERS: [&str; 4] = ["models", "ComfyUI/models", "split_files", "Models"];
 /// Levels that are searched upwards for the `models` folder that contains a path.
 const ANCESTORS_MAX: usize = 5;
 

@@ -56,12 +56,14 @@ impl Variant {
     /// Returns the variant that a file's name states.
     pub(super) fn of_name(name: &str) -> Option<Self> {
         let name = name.to_lowercase();
-        if name.contains("turbo") && !is_de_turbo(Path::new(&name)) {
-            return Some(Self::Turbo);
+        let is_turbo = name.contains("turbo") && !is_de_turbo(Path::new(&name));
+        let without_other_words = name.replace("based", "").replace("database", "");
+        let is_base = without_other_words.contains("base") || is_plain_z_image(&name);
+        match (is_turbo, is_base) {
+            (true, false) => Some(Self::Turbo),
+            (false, true) => Some(Self::Base),
+            _ => None,
         }
-
-        let is_base = name.replace("based", "").contains("base") || is_plain_z_image(&name);
-        is_base.then_some(Self::Base)
     }
 }
 
@@ -83,11 +85,21 @@ impl fmt::Display for Variant {
     }
 }
 
-/// Whether a path names De-Turbo, which has Turbo's name and schedule but needs guidance.
+/// Whether a path names De-Turbo or a model like it, which has Turbo's name but needs guidance.
 pub(super) fn is_de_turbo(path: &Path) -> bool {
+    const SPELLINGS: [&str; 8] = [
+        "_de_turbo",
+        "_deturbo",
+        "imagedeturbo",
+        "_non_turbo",
+        "nonturbo",
+        "_de_distill",
+        "dedistill",
+        "undistill",
+    ];
     let path = path.to_string_lossy().to_lowercase();
     let words = format!("_{}", path.replace(['-', ' ', '.', '/'], "_"));
-    ["_de_turbo", "_deturbo", "imagedeturbo"].iter().any(|spelling| words.contains(spelling))
+    SPELLINGS.iter().any(|spelling| words.contains(spelling))
 }
 
 /// The base model is published as "Z-Image" plus a format, as in `z_image_bf16.safetensors`.

@@ -170,7 +170,7 @@ fn the_model_folders_of_forge_and_swarmui_are_found() {
 
         let tokenizer = Some(tree.path().join("comfy/text_encoders/qwen25_tokenizer"));
         let transformer = models.join(folders[0]).join("z_image_turbo_fp32.safetensors");
-        for path in [models, transformer] {
+        for path in [tree.path().join("other"), models, transformer] {
             assert!(image(&ModelPaths { tokenizer: tokenizer.clone(), ..model(path) }) == expected);
         }
     }

@@ -75,6 +75,10 @@ fn a_name_is_evidence_only_if_it_states_the_variant() {
         ("z_image_bf16", (Base, FileName, 6.0)),
         ("z_image_de_turbo_v1_bf16", (Turbo, Guess, 3.0)),
         ("zImageDeTurbo_v1", (Turbo, Guess, 3.0)),
+        ("z_image_turbo_dedistilled", (Turbo, Guess, 3.0)),
+        ("z_image_nonturbo", (Turbo, Guess, 3.0)),
+        ("z_image_base_turbo_merge", (Turbo, Guess, 3.0)),
+        ("database_mix", (Turbo, Guess, 3.0)),
         ("z-img_fp8-e4m3fn", (Turbo, Guess, 3.0)),
     ] {
         assert_eq!(Loose::new(&[name], None).check(name, None), expected, "{name}");

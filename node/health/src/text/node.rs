@@ -261,8 +261,9 @@ message_catalog! {
     pub variant_guessed(model, variant) =
         "{model} runs as the variant {variant}, which is a guess; a wrong one gives poor images";
     pub fix_variant() =
-        "set engine.variant to turbo or base, or add the version again with `atelier model add \
-         --variant`; De-Turbo needs base";
+        "run `atelier model add NAME SOURCE --variant turbo|base`, with a new name and a rollout if \
+         the variant changes, or set engine.variant on every node of an unpinned model; De-Turbo \
+         needs base";
     pub fix_version_mismatch() =
         "run `atelier model adopt NAME`, and this node fetches the active version; or give it the \
          same files as the others and restart it";

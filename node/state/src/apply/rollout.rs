@@ -14,6 +14,7 @@ use crate::roster::NodeId;
 use crate::settings::Settings;
 use crate::state::State;
 use crate::trail::{Author, TrailRecord};
+use crate::warning::Warning;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -231,6 +232,28 @@ impl State {
             rollout.leases += 1;
             rollout.candidate_leases += u64::from(rollout.switched.contains(&node));
         }
+    }
+
+    /// Warns of a job that was accepted for one variant, and that a rollout has moved to the other.
+    pub(super) fn variant_change(&self, job: &Job) -> Option<Warning> {
+        let rollout = self.registry.rollout.as_ref()?;
+        let variant = |id| self.registry.version(id)?.manifest.variant();
+        let (from, to) = (variant(rollout.from)?, variant(rollout.plan.to)?);
+
+        // The candidate's defaults apply once it is active, and to a job that names it.
+        let is_active = rollout.phase == RolloutPhase::Succeeded;
+        let has_candidates_defaults = job.submit.model.is_some()
+            || (is_active && job.submit.submitted_ms >= rollout.phase_ms);
+        let is_moved = from != to && rollout.ran(job) && !has_candidates_defaults;
+
+        (is_moved && self.features.0 >= features::RECORDED_FACTS).then(|| Warning {
+            code: "variant_changed".to_owned(),
+            field: String::new(),
+            message: format!(
+                "the job was accepted while the model was the variant {from}, and ran on {to}; its \
+                 steps and guidance may not suit that, so submit it again if the image is poor"
+            ),
+        })
     }
 
     /// Counts the success of a leased job, before the job changes.

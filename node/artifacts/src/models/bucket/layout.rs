@@ -6,7 +6,7 @@ use crate::models::hashing::{is_outline, is_piece};
 use atelier_ports::blobs::{BLOB_PIECE_BYTES, BlobStore};
 use atelier_proto::pieces;
 use atelier_state::job::Digest;
-use atelier_state::registry::{Blob, Manifest, Version, VersionId};
+use atelier_state::registry::{Blob, Manifest, VariantOrigin, Version, VersionId};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -105,7 +105,11 @@ pub(super) fn version_name(id: VersionId) -> String {
 pub(super) fn encode_version(Version { name, manifest, .. }: &Version) -> Bytes {
     let file = |(path, Blob { digest, bytes }): (&String, &Blob)| json!({ "path": path, "digest": digest.to_string(), "bytes": bytes });
     let files: Vec<_> = manifest.files().iter().map(file).collect();
-    format!("{:#}\n", json!({ "name": name, "family": manifest.family(), "files": files })).into()
+    let mut version = json!({ "name": name, "family": manifest.family(), "files": files });
+    if let Some(origin) = manifest.variant_origin() {
+        version["variant_origin"] = origin.code().into();
+    }
+    format!("{version:#}\n").into()
 }
 
 /// Returns a version's name and manifest; `None` if the text is not a version.
@@ -117,7 +121,8 @@ pub(super) fn decode_version(text: &[u8]) -> Option<(String, Manifest)> {
     };
     let files: Option<Vec<_>> = version["files"].as_array()?.iter().map(file).collect();
     let manifest = Manifest::new(version["family"].as_str()?, files?).ok()?;
-    Some((version["name"].as_str()?.to_owned(), manifest))
+    let origin = version["variant_origin"].as_str().and_then(VariantOrigin::from_code);
+    Some((version["name"].as_str()?.to_owned(), manifest.with_variant_origin(origin)))
 }
 
 fn digest(text: &Value) -> Option<Digest> {

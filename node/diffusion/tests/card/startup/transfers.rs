@@ -1,7 +1,6 @@
 //! What a streamed text encoder copies for each new prompt, as the emulator records it.
 
-use std::path::Path;
-
+use atelier_diffusion::plan::RESIDENT_MARGIN_BYTES;
 use atelier_diffusion::{
     AnyPipeline, BackendChoice, LoadSettings, ModelSource, Placement, PrecisionChoice, Request,
     Watch,
@@ -11,35 +10,17 @@ const TOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/toy/model");
 /// Two layers of seven matrices.
 const MATRICES: usize = 14;
 
-/// The toy with a default size so large that its text encoder is streamed beside much spare memory.
-fn large_toy(directory: &Path) -> ModelSource {
-    std::fs::create_dir(directory.join("vae")).expect("a directory");
-    for folder in ["", "vae"] {
-        for entry in Path::new(TOY).join(folder).read_dir().expect("the toy").flatten() {
-            let (from, to) = (entry.path(), directory.join(folder).join(entry.file_name()));
-            if from.ends_with("vae/config.json") {
-                let text = std::fs::read(from).expect("a file");
-                let mut config: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
-                config["sample_size"] = 2048.into();
-                std::fs::write(to, config.to_string()).expect("a file");
-            } else if !to.exists() {
-                std::os::unix::fs::symlink(from, to).expect("a link");
-            }
-        }
-    }
-    ModelSource::of_directory(directory).expect("the toy")
-}
-
 /// Prints, for each of some prompts, the weights that were copied from pinned memory and the waits.
 #[test]
 fn the_gpu_opens_and_encodes_prompts() {
     tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_ansi(false).init();
-    let (directory, log) = (tempfile::tempdir(), std::env::var("CARD_TRANSFERS"));
-    let (directory, log) = (directory.expect("a directory"), log.expect("the parent sets it"));
-    let (source, precision) = (large_toy(directory.path()), PrecisionChoice::Bf16);
+    let log = std::env::var("CARD_TRANSFERS").expect("the parent sets it");
+    let source = ModelSource::of_directory(TOY.as_ref()).expect("the toy");
+    let precision = PrecisionChoice::Bf16;
     let mut settings = LoadSettings { backend: BackendChoice::Cuda, ..LoadSettings::default() };
     let estimate = AnyPipeline::estimate_in(&settings, precision, &source).expect("a plan");
-    settings.memory_bytes = Some(estimate.engine_bytes + 900_000_000);
+    // The layers stay beside a small image, and give way to a large one.
+    settings.memory_bytes = Some(estimate.engine_bytes + RESIDENT_MARGIN_BYTES + 50_000_000);
     settings.text_encoder = std::env::var("TEXT_ENCODER").ok().and_then(|it| it.parse().ok());
     let watch = &mut Watch { progress: &mut |_| {}, bytes: None };
     let model = AnyPipeline::load_in(&settings, precision, &source, watch).expect("the toy");

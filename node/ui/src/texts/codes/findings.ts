@@ -189,7 +189,7 @@ export const findings: Record<string, string> = {
   version_not_stored: "无法存储 {version}（{reason}）",
   variant_guessed: "{model} 正按 {variant} 类型运行，但这只是猜测；类型有误会导致图片质量差",
   fix_variant:
-    "请将 engine.variant 设为 turbo 或 base，或用 `atelier model add --variant` 重新添加该版本；De-Turbo 需要 base",
+    "请运行 `atelier model add NAME SOURCE --variant turbo|base`（类型改变时需使用新名称并发布）；若模型未固定，也可在每个节点上设置 engine.variant；De-Turbo 需要 base",
   fix_version_mismatch:
     "请运行 `atelier model adopt NAME`，此节点会自动获取当前版本；或为它换上与其他节点相同的文件并重启",
   fix_version_pinned: "请等待节点获取并加载当前版本；可用 `atelier model status` 查看进度",
