@@ -61,9 +61,7 @@ async fn a_node_warns_until_it_has_loaded_sound_weights() {
     assert_eq!(finding(&cluster), Value::Null);
     eventually("no warning", || (!printed(&cluster, &["status"]).contains(HEADLINE)).then_some(()));
 
-    cluster.cli(&["model", "add", "noise", cluster.setup.model.to_str().unwrap()]);
-    let rolled_out =
-        printed(&cluster, &["model", "rollout", "noise", "--soak=1s", "--share=0", "--wait"]);
+    let rolled_out = printed(&cluster, &["model", "rollback", "--wait"]);
     assert!(rolled_out.contains(HEADLINE), "{rolled_out}");
     await_headline(&cluster, &["model", "status"]);
 }

@@ -60,6 +60,7 @@ fn a_job_that_waited_through_a_change_of_the_variant_is_warned_of() {
         rig.accept(report(1, STABLE, None));
         rig.accept(RegistryChange::Add { name: "next".to_owned(), manifest, activates: false });
         rig.accept(RegistryChange::Start(RolloutPlan { to, reverts: true, ..plan(STABLE, 0) }));
+        rig.step(RolloutStep::Promote);
         rig.step(RolloutStep::Switch(NodeId(1)));
         rig.run(&format!("register n1 slots=4 model={label}"));
 
