@@ -34,6 +34,13 @@ struct Report<'a> {
 struct ModelReport<'a> {
     #[serde(flatten)]
     report: Report<'a>,
+    /// Absent for Turbo by its own schedule, whose output stays that of earlier releases.
+    #[serde(flatten)]
+    variant: Option<VariantReport>,
+}
+
+#[derive(Serialize)]
+struct VariantReport {
     variant: String,
     variant_origin: &'static str,
 }
@@ -66,9 +73,12 @@ pub(crate) fn run(arguments: &Plan) -> Result<ExitCode> {
 
     let report = Report { cuda: search, ..Report::new(&estimate, gpus as u64) };
     if arguments.json {
-        let variant = source.variant().to_string();
-        let variant_origin = model::variant_origin(&source).code();
-        println!("{}", serde_json::to_string(&ModelReport { report, variant, variant_origin })?);
+        let is_usual = !source.is_guided() && source.variant_origin() == VariantOrigin::Schedule;
+        let variant = (!is_usual).then(|| VariantReport {
+            variant: source.variant().to_string(),
+            variant_origin: model::variant_origin(&source).code(),
+        });
+        println!("{}", serde_json::to_string(&ModelReport { report, variant })?);
     } else {
         report.print(&source);
     }

@@ -175,7 +175,8 @@ export const errors: Record<string, string> = {
 
   // Model versions.
   variant_needs_level: "指定版本的模型类型需要集群达到功能级别 {needed}，目前是 {level}",
-  variant_origin_unknown: "variant_origin 是“{got}”，应为 setting、schedule、file_name、guess 或留空",
+  variant_origin_unknown:
+    "variant_origin 是“{got}”，应为 setting、schedule、file_name、guess 或留空",
   registry_needs_level: "管理模型版本和 LoRA 需要集群达到功能级别 {needed}，目前是 {level}",
   pin_needs_level: "各节点的模型版本不同；指定版本需要集群达到功能级别 {needed}，目前是 {level}",
   model_not_registered: "没有名为“{name}”的模型版本；已注册的有：{available}",
