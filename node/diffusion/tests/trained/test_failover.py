@@ -56,7 +56,8 @@ def test_another_node_finishes_the_job_in_strips(
         job = events[-1]["job"]
         assert job["phase"] == "succeeded", job
         assert job["node"] != worker
-        assert job["warnings"] == []
+        # This model's transformer predicts nothing. Tiles would add a warning of their own.
+        assert [warning["code"] for warning in job["warnings"]] == ["self_test_suspect"]
         assert [node.memory.oom_kills() for node in nodes.values()] == [0, 0, 0]
         progress = [event["progress"] for event in events if event.get("progress")]
         steps = [
