@@ -89,7 +89,7 @@ impl<B: Kernels> Pipeline<B> {
         let added: u64 = opened.iter().map(|one| one.device_bytes).sum();
         let needed = distinct_bytes(&resident) + added;
         let capacity = self.controlnet_capacity().map_or(u64::MAX, |all| all.available_bytes);
-        let available = capacity.saturating_sub(self.lora_bytes);
+        let available = capacity.saturating_sub(self.controlnet_bytes_in(self.lora_bytes));
         if needed > available {
             return Err(ControlNetError::Memory { needed, available });
         }
@@ -126,7 +126,7 @@ impl<B: Kernels> Pipeline<B> {
         let stored = self.control_encoding.clone().or(beside_int8).unwrap_or(Encoding::Bf16);
         let bytes = self.weight_bytes(vec![matrix], &|_| stored.clone()).transformer;
         Some(ControlNetCapacity {
-            available_bytes: self.work_bytes_max?.saturating_sub(work),
+            available_bytes: self.controlnet_bytes_in(self.work_bytes_max?.saturating_sub(work)),
             bits_per_weight: (8.0 * bytes as f64 / (dim * dim) as f64) as f32,
         })
     }
@@ -134,6 +134,16 @@ impl<B: Kernels> Pipeline<B> {
     /// Returns the device memory that the resident ControlNets take.
     pub(crate) fn controlnet_bytes(&self) -> u64 {
         distinct_bytes(&self.controlnets)
+    }
+
+    /// Returns what the resident ControlNets count as against the memory for jobs.
+    pub(crate) fn counted_controlnet_bytes(&self) -> u64 {
+        (self.controlnet_bytes() as f64 * self.controlnet_weight) as u64
+    }
+
+    /// Returns the size of ControlNets that count as `work_bytes`.
+    fn controlnet_bytes_in(&self, work_bytes: u64) -> u64 {
+        (work_bytes as f64 / self.controlnet_weight) as u64
     }
 
     fn open_controlnet(&self, path: &Path) -> Result<Opened<B>, ControlNetError> {

@@ -20,7 +20,7 @@ use crate::plan::{Placement, PlanError};
 use crate::preview::Projection;
 use crate::setup::Setup;
 use crate::source::{ModelSource, SourceError};
-use crate::storage::{Format, Storage};
+use crate::storage::{Format, Formats, Int8Layers, Storage};
 use crate::text_encoder::{PlacedTextEncoder, Qwen3Model};
 use crate::tokenizer::TokenizerError;
 use crate::transformer::ZImageTransformer2DModel;
@@ -175,6 +175,7 @@ impl<B: Kernels> Pipeline<B> {
             digests,
             precision,
             work_bytes_max: setup.work_bytes_max,
+            controlnet_weight: setup.controlnet_weight,
             budget: setup.budget,
             keeps_text_layers: setup.keeps_text_layers,
             streamed_layers: setup.streamed_layers,
@@ -225,6 +226,18 @@ fn announce(setup: &Setup) {
         tiled = plan.is_tiled,
         "memory plan"
     );
+
+    let Formats { main, text_encoder } = setup.formats;
+    if let Some(wider) = setup.passed_over.filter(|wider| *wider != main.choice()) {
+        tracing::warn!(
+            "the weights fit in {wider}, but would leave too little memory for jobs, so the \
+             precision is {}; free host memory, or set --precision {wider}",
+            main.choice()
+        );
+    }
+    if main.int8 == Int8Layers::AsStored && text_encoder.int8 == Int8Layers::All {
+        tracing::warn!("memory is short, so the text encoder is rounded to INT8 too");
+    }
 }
 
 /// Opens the files of a component and checks their headers.

@@ -89,6 +89,8 @@ pub struct Pipeline<B: Kernels> {
     pub(crate) precision: Precision,
     /// What the device has left for one picture, where that is known.
     pub(crate) work_bytes_max: Option<u64>,
+    /// How many times the bytes of a ControlNet count against that.
+    pub(crate) controlnet_weight: f64,
     /// What the autoencoder may take, if no LoRA or ControlNet is loaded.
     pub(crate) budget: Budget,
     /// What the LoRAs that are on take of the device.
@@ -137,9 +139,9 @@ impl<B: Kernels> Pipeline<B> {
         self.projection().project(latents, size)
     }
 
-    /// Returns the device memory that LoRAs and ControlNets take.
+    /// Returns the device memory that LoRAs and ControlNets count as.
     fn adapter_bytes(&self) -> u64 {
-        self.lora_bytes + self.controlnet_bytes()
+        self.lora_bytes + self.counted_controlnet_bytes()
     }
 
     /// What the device has for a picture, beside the model, its LoRAs and its ControlNets.

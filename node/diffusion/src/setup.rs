@@ -34,6 +34,10 @@ pub(crate) struct Setup {
     pub(crate) plan: MemoryPlan,
     /// What one image may take beside the weights; `None` refuses none.
     pub(crate) work_bytes_max: Option<u64>,
+    /// How many times the bytes of a ControlNet count against that; at least 1.
+    pub(crate) controlnet_weight: f64,
+    /// A wider precision that fits, but would refuse jobs that this one runs.
+    pub(crate) passed_over: Option<PrecisionChoice>,
     /// What the autoencoder may take; it is limited even where no image is refused.
     pub(crate) budget: Budget,
 }
@@ -53,6 +57,8 @@ impl Setup {
                 streamed_layers: StreamedLayers::default(),
                 plan: MemoryPlan::new(config, &layout, precision, placement, [size; 2]),
                 work_bytes_max: None,
+                controlnet_weight: 1.0,
+                passed_over: None,
                 budget: Budget { device_bytes: u64::MAX, host_bytes: 0 },
             });
         };
@@ -69,8 +75,20 @@ impl Setup {
             streamed_layers: StreamedLayers::default(),
             plan,
             work_bytes_max: Some(device_bytes),
+            controlnet_weight: 1.0,
+            passed_over: None,
             budget,
         }
+    }
+
+    /// Lowers the limits for a job without ControlNets, and for ControlNets alone.
+    fn limit(&mut self, work_bytes: u64, controlnet_bytes: f64) {
+        let own_bytes = self.work_bytes_max.unwrap_or(u64::MAX);
+        let controlnet_bytes = controlnet_bytes.min(own_bytes as f64 / self.controlnet_weight);
+        let work_bytes = work_bytes.min(own_bytes);
+        self.work_bytes_max = Some(work_bytes);
+        self.budget.device_bytes = work_bytes;
+        self.controlnet_weight = (work_bytes as f64 / controlnet_bytes).max(1.0);
     }
 
     /// Lets strips that do not fit on a GPU wait in the host, which has `free` bytes.
@@ -105,9 +123,10 @@ impl Setup {
             fit(formats).is_ok_and(|it| it.has_headroom(survey.config, Precision::F32, available))
         };
 
-        let int8 = auto_int8(survey, Precision::F32);
+        let [int8, lean] = [auto_int8, lean_int8].map(|formats| formats(survey, Precision::F32));
         let formats = match asked {
             Auto if survey.is_rotated && fit(int8).is_ok() => int8,
+            Auto if survey.is_rotated && fit(lean).is_ok() => lean,
             Auto if survey.is_small() && fit(uniform(F32)).is_ok() => uniform(F32),
             Auto if has_headroom(uniform(Bf16)) => uniform(Bf16),
             Auto => uniform(Q8_0),
@@ -137,14 +156,19 @@ impl Setup {
 /// Returns the formats in which `auto` uses INT8.
 ///
 /// Quantisers keep a layer wide because it has very large channels. So do the text encoder's last
-/// layers, which are under 1 % of the arithmetic. The free memory has no say, so that engines which
-/// report the same precision give the same images.
+/// layers, which are under 1 % of the arithmetic.
 fn auto_int8(survey: &Survey, precision: Precision) -> Formats {
     let text_encoder = if survey.is_small() { Storage::Narrow } else { Storage::Q8_0 };
     Formats {
         main: Format { precision, storage: Storage::Narrow, int8: Int8Layers::AsStored },
         text_encoder: Format { precision, storage: text_encoder, int8: Int8Layers::None },
     }
+}
+
+/// Returns [`auto_int8`] with the text encoder in INT8 too, for a machine on which nothing else fits.
+fn lean_int8(survey: &Survey, precision: Precision) -> Formats {
+    let text_encoder = Format::of(PrecisionChoice::Int8, precision);
+    Formats { text_encoder, ..auto_int8(survey, precision) }
 }
 
 /// What helps when a model does not fit in this storage.

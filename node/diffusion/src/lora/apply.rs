@@ -54,7 +54,8 @@ impl<B: Kernels> Pipeline<B> {
             on_device += count(loras, Component::TextEncoder, &model.adaptable());
         }
         let needed = on_device * self.precision.bytes();
-        let available = self.work_bytes_max.map(|all| all.saturating_sub(self.controlnet_bytes()));
+        let controlnets = self.counted_controlnet_bytes();
+        let available = self.work_bytes_max.map(|all| all.saturating_sub(controlnets));
         if let Some(available) = available.filter(|available| needed >= *available) {
             return Err(LoraError::Memory { needed, available });
         }

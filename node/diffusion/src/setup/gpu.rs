@@ -5,13 +5,13 @@
 //! to match a GPU that is just too small for this precision. They stay on the GPU too while no job
 //! needs their memory.
 //!
-//! The precision does not depend on the host's spare memory. So if the host cannot hold those weights,
-//! the rule holds only among GPUs of one precision.
+//! If the host cannot hold those weights, the narrower precision stays. It then accepts only what the
+//! wider one will accept on the first GPU that is large enough.
 
 #[cfg(test)]
 mod tests;
 
-use super::{Setup, Survey, advice, auto_int8};
+use super::{Setup, Survey, advice, auto_int8, lean_int8};
 use crate::plan::{MemoryPlan, Placement, PlanError};
 use crate::storage::PrecisionChoice::{self, Auto, Bf16, F32, Int8, Q8_0};
 use crate::storage::{Format, Formats};
@@ -40,15 +40,18 @@ pub(crate) struct Gpu {
 }
 
 /// A model, its settings and its host: all that decides a plan, apart from the GPU's memory.
+#[derive(Clone, Copy)]
 struct Task<'a> {
     survey: &'a Survey<'a>,
     is_integrated: bool,
     text_encoder: Option<Placement>,
     host_bytes: u64,
     /// The formats to try with the whole transformer on the GPU, the best first.
-    resident: Vec<Formats>,
+    resident: &'a [Formats],
     /// The formats to try after those; none if the transformer cannot be streamed.
-    streamed: Vec<Formats>,
+    streamed: &'a [Formats],
+    /// The formats for a host that has too little memory for those.
+    lean: Option<Formats>,
 }
 
 impl Gpu {
@@ -72,13 +75,19 @@ impl Gpu {
             Int8 if asked == Auto => auto_int8(survey, Precision::Bf16),
             _ => Formats::uniform(Format::of(choice, Precision::Bf16)),
         };
+        let lean =
+            (asked == Auto && resident.contains(&Int8)).then(|| lean_int8(survey, Precision::Bf16));
+        let mut resident: Vec<_> = resident.into_iter().map(formats).collect();
+        resident.extend(lean.filter(|_| !may_stream));
+        let streamed: Vec<_> = streamed.into_iter().filter(|_| may_stream).map(formats).collect();
         let task = Task {
             survey,
             is_integrated: self.is_integrated,
             text_encoder,
             host_bytes,
-            resident: resident.into_iter().map(formats).collect(),
-            streamed: streamed.into_iter().filter(|_| may_stream).map(formats).collect(),
+            resident: &resident,
+            streamed: &streamed,
+            lean,
         };
         let mut setup = task.plan(self.memory_bytes)?;
         if self.is_integrated {
@@ -122,40 +131,81 @@ impl Gpu {
 
 impl Task<'_> {
     fn plan(&self, gpu_bytes: u64) -> Result<Setup, PlanError> {
-        let setup = match first_fit(&self.resident, |formats| self.fit_resident(formats, gpu_bytes))
-        {
-            Ok(setup) => setup,
-            Err(error) if self.streamed.is_empty() => return Err(error),
-            Err(_) => {
-                let fit = |formats| self.fit_streamed(formats, None, gpu_bytes, self.host_bytes);
-                return first_fit(&self.streamed, fit);
-            }
+        let Some((&formats, narrower)) = self.resident.split_first() else {
+            return self.plan_streamed(gpu_bytes);
         };
+        let narrower = Task { resident: narrower, ..*self };
+        let is_last = narrower.resident.is_empty() && self.streamed.is_empty();
+        let setup = match self.fit_resident(formats, gpu_bytes) {
+            Ok(setup) => setup,
+            Err(error) if is_last => return Err(error),
+            Err(_) => return narrower.plan(gpu_bytes),
+        };
+
+        let floor_bytes = self.floor_bytes(&narrower, &setup);
+        let setup = self.make_room(setup, floor_bytes, gpu_bytes)?;
+        if setup.work_bytes_max >= Some(floor_bytes) {
+            return Ok(setup);
+        }
+
+        let mut narrow = narrower.plan(gpu_bytes)?;
+        let growth = match floor_bytes {
+            AMPLE_WORK_BYTES => 1.0,
+            _ => self.survey.controlnet_growth(formats, narrow.formats),
+        };
+        narrow.limit(floor_bytes, floor_bytes as f64 / growth);
+        narrow.passed_over = Some(formats.main.choice());
+        Ok(narrow)
+    }
+
+    /// Returns the memory that `setup` needs for every job of a GPU that is too small for it.
+    fn floor_bytes(&self, narrower: &Task, setup: &Setup) -> u64 {
+        let tiled = setup.plan.clone().tiled(self.survey.config, Precision::Bf16);
+        let least_bytes = tiled.device_bytes().min(setup.plan.device_bytes());
+        if narrower.resident.is_empty() && narrower.streamed.is_empty() {
+            return 0;
+        }
+        let Ok(smaller) = narrower.plan(least_bytes - 1) else { return 0 };
+
+        // ControlNets may fill all of it, and grow with the precision.
+        let growth = self.survey.controlnet_growth(setup.formats, smaller.formats);
+        let work_bytes = smaller.work_bytes_max.unwrap_or(0) as f64;
+        let floor_bytes = work_bytes * (growth / smaller.controlnet_weight).max(1.0);
+        (floor_bytes as u64).min(AMPLE_WORK_BYTES)
+    }
+
+    /// Moves layers of `setup` to the host until `floor_bytes` are left for jobs, if it has the memory.
+    fn make_room(
+        &self,
+        setup: Setup,
+        floor_bytes: u64,
+        gpu_bytes: u64,
+    ) -> Result<Setup, PlanError> {
         if self.streamed.is_empty() || setup.plan.placement == Placement::Device {
             return Ok(setup);
         }
 
-        let formats = setup.formats;
-        let usual = self.fit_streamed(formats, None, gpu_bytes, self.host_bytes)?;
-        let floor_bytes = self.smaller_gpus_work_bytes(&setup);
+        let usual = self.fit_streamed(setup.formats, None, gpu_bytes, self.host_bytes)?;
         if usual.work_bytes_max >= Some(floor_bytes) {
             return Ok(usual);
         }
 
         let spare_bytes = self.host_bytes.saturating_sub(HOST_RESERVE_BYTES);
-        let roomier = self.fit_streamed(formats, Some(floor_bytes), gpu_bytes, spare_bytes).ok();
-        Ok(roomier.filter(|it| it.work_bytes_max > usual.work_bytes_max).unwrap_or(usual))
+        let roomier = self.fit_streamed(setup.formats, Some(floor_bytes), gpu_bytes, spare_bytes);
+        Ok(roomier.ok().filter(|it| it.work_bytes_max > usual.work_bytes_max).unwrap_or(usual))
     }
 
-    /// Returns the memory that `setup` needs for every job of a GPU that is too small for it.
-    fn smaller_gpus_work_bytes(&self, setup: &Setup) -> u64 {
-        let tiled = setup.plan.clone().tiled(self.survey.config, Precision::Bf16);
-        let least_bytes = tiled.device_bytes().min(setup.plan.device_bytes());
-        let Ok(smaller) = self.plan(least_bytes - 1) else { return 0 };
+    /// Plans for a transformer that does not fit on the GPU.
+    fn plan_streamed(&self, gpu_bytes: u64) -> Result<Setup, PlanError> {
+        let fit = |formats| self.fit_streamed(formats, None, gpu_bytes, self.host_bytes);
+        let setup = first_fit(self.streamed, fit);
+        let Some(lean) = self.lean else { return setup };
 
-        // ControlNets may fill all of it, and grow with the precision.
-        let growth = self.survey.controlnet_growth(setup.formats, smaller.formats).max(1.0);
-        (smaller.work_bytes_max.unwrap_or(0) as f64 * growth) as u64
+        let work_bytes = setup.as_ref().ok().and_then(|setup| setup.work_bytes_max);
+        if work_bytes >= Some(self.survey.streaming(lean).usual_work_bytes()) {
+            return setup;
+        }
+        fit(lean).ok().filter(|lean| lean.work_bytes_max > work_bytes).map_or(setup, Ok)
     }
 
     /// Plans for the whole transformer on the GPU.

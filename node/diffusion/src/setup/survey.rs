@@ -144,10 +144,11 @@ impl<'a> Survey<'a> {
         WeightBytes::of(&layout, precision, storage, &stored).transformer
     }
 
-    /// Returns how many times larger a ControlNet is in `formats` than in `other`.
+    /// Returns how many times larger a ControlNet is in `formats` than in `other`, at most.
     pub(super) fn controlnet_growth(&self, formats: Formats, other: Formats) -> f64 {
-        // A ControlNet consists of blocks like the transformer's.
+        // A ControlNet consists of blocks like the transformer's, in slightly other proportions.
         let bytes = |formats| self.controlnet_bytes(&self.layout.transformer, formats) as f64;
-        bytes(formats) / bytes(other)
+        let growth = bytes(formats) / bytes(other);
+        if growth > 1.0 { growth * 1.01 } else { 1.0 }
     }
 }

@@ -40,7 +40,7 @@ fn auto_follows_the_file_the_memory_and_the_compute_capability() {
         (gpu(9, 7.6), Encoding::Bf16, Q8_0, true),
         (gpu(8, 5.6), Encoding::Q6K, Q8_0, true),
     ] {
-        let setup = auto(gpu, files.clone(), 14 * GB).expect("it fits");
+        let setup = auto(gpu, files.clone(), 28 * GB).expect("it fits");
 
         let chosen = (setup.formats.main.choice(), setup.streamed_layers.count > 0);
         assert_eq!(chosen, (precision, is_streamed), "{files} on {gpu:?}");
@@ -65,7 +65,7 @@ fn an_integrated_gpu_streams_nothing() {
 }
 
 #[test]
-fn autos_int8_leaves_the_text_encoder_in_q8_0_whatever_the_host_has_free() {
+fn autos_int8_leaves_the_text_encoder_in_q8_0() {
     for (files, host_gb) in [(Encoding::I8, 64), (Encoding::I8, 14), (Encoding::Bf16, 64)] {
         let formats = auto(gpu(8, 11.6), files, host_gb * GB).expect("it fits").formats;
         assert_eq!(
@@ -73,6 +73,33 @@ fn autos_int8_leaves_the_text_encoder_in_q8_0_whatever_the_host_has_free() {
             (Int8Layers::AsStored, Q8_0)
         );
     }
+}
+
+#[test]
+fn auto_runs_every_job_that_int8_runs_on_a_host_at_its_limit() {
+    let (config, jobs) = (published_config(), jobs());
+    let survey = Survey::uniform(&config, Encoding::Q8_0);
+    let mut rounded = 0;
+    for host_mb in (4_500..6_500).step_by(100) {
+        let plan = |asked| gpu(8, 7.6).setup(&survey, None, asked, Some(host_mb * 1_000_000));
+        let Ok(int8) = plan(Int8) else { continue };
+
+        let auto = plan(Auto).expect("it fits in INT8");
+
+        let runs = accepted(&survey, &auto, &jobs);
+        assert!(accepted(&survey, &int8, &jobs).iter().all(|job| runs.contains(job)), "{host_mb}");
+        rounded += usize::from(auto.formats.text_encoder.choice() == Int8);
+    }
+    assert!(rounded > 0, "no host was small enough");
+}
+
+#[test]
+fn a_host_that_cannot_hold_wide_layers_keeps_the_narrow_precision() {
+    let [short, ample] = [14, 28].map(|gb| auto(gpu(8, 15.5), Encoding::Bf16, gb * GB));
+
+    let [short, ample] = [short, ample].map(|setup| setup.expect("it fits"));
+    assert_eq!((short.formats.main.choice(), short.passed_over), (Int8, Some(Bf16)));
+    assert_eq!((ample.formats.main.choice(), ample.passed_over), (Bf16, None));
 }
 
 #[test]
@@ -119,8 +146,8 @@ fn accepted(survey: &Survey, setup: &Setup, jobs: &[Job]) -> Vec<Job> {
         .map(|net| survey.controlnet_bytes(&tensors(&config.transformer, net), setup.formats));
 
     let fits = |job: &&Job| {
-        let nets = job.controlnets.iter().flatten();
-        let adapters = job.lora_bytes + nets.map(|net| net_bytes[*net]).sum::<u64>();
+        let nets: u64 = job.controlnets.iter().flatten().map(|net| net_bytes[*net]).sum();
+        let adapters = job.lora_bytes + (nets as f64 * setup.controlnet_weight) as u64;
         let device_bytes = setup.budget.device_bytes.saturating_sub(adapters);
         let size = [job.edge; 2];
         let pass = PassWork {
@@ -138,44 +165,43 @@ fn accepted(survey: &Survey, setup: &Setup, jobs: &[Job]) -> Vec<Job> {
 #[test]
 fn more_memory_never_fits_fewer_jobs() {
     let (config, jobs) = (published_config(), jobs());
-    // Precisions and streamed layers are chosen below 28 GB. The step is shorter than a layer.
-    let sizes = (7_500..28_000).step_by(131).chain((28_000..=80_000).step_by(2_000));
+    // Layers are streamed below 28 GB, where the step is shorter than a layer.
+    let sizes = (7_500..28_000).step_by(173).chain((28_000..=80_000).step_by(2_000));
+    let pinned = Some(Placement::Device);
     let cases = [
-        (Encoding::Bf16, 8, Auto, 28),
-        (Encoding::Bf16, 9, Auto, 64),
-        (Encoding::Q8_0, 8, Auto, 14),
-        (Encoding::Q4K, 8, Auto, 8),
-        (Encoding::I8, 12, Auto, 14),
-        (Encoding::Bf16, 8, Bf16, 14),
-        (Encoding::Bf16, 8, Int8, 8),
-        (Encoding::Bf16, 8, Auto, 14),
-        (Encoding::Bf16, 8, Auto, 8),
+        (Encoding::Bf16, 8, Auto, None, 28_000),
+        (Encoding::Bf16, 9, Auto, None, 64_000),
+        (Encoding::Bf16, 8, Auto, None, 14_000),
+        (Encoding::Bf16, 8, Auto, None, 9_000),
+        (Encoding::Bf16, 9, Auto, None, 8_000),
+        (Encoding::Bf16, 8, Auto, pinned, 8_000),
+        (Encoding::Q8_0, 8, Auto, None, 14_000),
+        (Encoding::Q8_0, 8, Auto, None, 9_500),
+        (Encoding::Q8_0, 8, Auto, None, 4_800),
+        (Encoding::Q4K, 8, Auto, None, 8_000),
+        (Encoding::I8, 12, Auto, None, 14_000),
+        (Encoding::I8, 12, Auto, None, 5_500),
+        (Encoding::Bf16, 8, Bf16, None, 14_000),
+        (Encoding::Bf16, 8, Int8, None, 8_000),
     ];
 
-    cases.into_par_iter().for_each(|(files, capability, asked, host_gb)| {
-        let survey = Survey::uniform(&config, files.clone());
-        let (mut before, mut work_before, mut precision_before) = (Vec::new(), None, None);
+    cases.into_par_iter().for_each(|(files, capability, asked, text_encoder, host_mb)| {
+        let (survey, host_bytes) = (Survey::uniform(&config, files.clone()), host_mb * 1_000_000);
+        let (mut before, mut work_before) = (Vec::new(), None);
         for megabytes in sizes.clone() {
             let gpu = Gpu { memory_bytes: megabytes * 1_000_000, ..gpu(capability, 0.0) };
-            let setup = gpu.setup(&survey, None, asked, Some(host_gb * GB));
+            let setup = gpu.setup(&survey, text_encoder, asked, Some(host_bytes));
             let now = setup.as_ref().map_or(Vec::new(), |setup| accepted(&survey, setup, &jobs));
 
-            // This host cannot hold what 16-bit weights take more than 8-bit ones.
-            let precision = setup.as_ref().ok().map(|setup| setup.formats.main.choice());
-            let is_host_short = files == Encoding::Bf16 && asked == Auto && host_gb < 28;
-            if is_host_short && precision == Some(Bf16) && precision_before != precision {
-                (before, work_before) = (Vec::new(), None);
-            }
-
-            let case = format!("{files} as {asked} on {gpu:?}, host of {host_gb} GB");
+            let case = format!("{files} as {asked} on {gpu:?}, host of {host_mb} MB");
             assert_eq!(before.iter().find(|job| !now.contains(job)), None, "{case}");
             if let Ok(setup) = setup {
                 assert!(setup.plan.device_bytes() <= gpu.memory_bytes, "{case}");
-                assert!(setup.host_bytes() <= host_gb * GB, "{case}");
+                assert!(setup.host_bytes() <= host_bytes, "{case}");
                 assert!(setup.work_bytes_max >= work_before, "{case}");
                 work_before = setup.work_bytes_max;
             }
-            (before, precision_before) = (now, precision);
+            before = now;
         }
         assert_eq!(before.len(), jobs.len(), "80 GB fit every job");
     });
@@ -192,7 +218,7 @@ fn a_gpu_of_24_gb_runs_the_published_controlnets_and_the_largest_guided_image() 
         Job { edge: 2048, is_guided: true, ..plain },
     ];
 
-    let setup = gpu(8, 23.1).setup(&survey, None, Auto, Some(14 * GB)).expect("it fits");
+    let setup = gpu(8, 23.1).setup(&survey, None, Auto, Some(17 * GB)).expect("it fits");
 
     assert_eq!(setup.formats.main.choice(), Bf16);
     assert_eq!(accepted(&survey, &setup, &jobs), jobs);
