@@ -8,6 +8,7 @@ mod archive;
 mod fleet;
 mod health;
 mod labels;
+mod levels;
 mod lists;
 mod rollout;
 mod stars;
@@ -16,13 +17,13 @@ mod webhooks;
 
 pub use archive::KEEP_PREFIX;
 pub(crate) use fleet::limited_key;
+pub use levels::level_of;
 pub(crate) use lists::check_lists;
 pub use lists::{
     COMFY_POOL, LIST_FIELDS, ListSetting, POOL_TENANTS_PREFIX, list_field, list_fields, list_item,
 };
 pub use webhooks::{WEBHOOKS_ALLOW, WEBHOOKS_PUBLIC_URL};
 
-use crate::features;
 use crate::limits;
 use crate::trail::Author;
 use imbl::{OrdMap, Vector};
@@ -254,45 +255,9 @@ pub const FIELDS: [Field; 25] = [
     archive::BACKLOG_MAX,
 ];
 
-static WEIGHT_FIELD: Field = WEIGHT;
-static FIELDS_TABLE: [Field; FIELDS.len()] = FIELDS;
-
 /// Walks the table, without the settings of single tenants.
 pub fn fields() -> impl Iterator<Item = &'static Field> {
-    FIELDS_TABLE
-        .iter()
-        .chain(&rollout::FIELDS)
-        .chain([&TORCH_NOISE])
-        .chain(&fleet::FIELDS)
-        .chain([&uploads::TENANT_MB_MAX])
-        .chain(&stars::FIELDS)
-        .chain([&webhooks::TENANT_PENDING_MAX, &labels::GENERATED, &HIDE_PROMPTS])
-}
-
-/// Returns the feature level that introduced a setting. An older node would refuse its key.
-pub fn level_of(key: &str) -> u32 {
-    match field(key).or_else(|| list_field(key)) {
-        Some(field) if *field == HIDE_PROMPTS || lists::OF_LEVEL_26.contains(field) => {
-            features::RESILIENCE
-        }
-        Some(field) if ["webhooks.", "labels."].iter().any(|it| field.key.starts_with(it)) => {
-            features::WEBHOOKS
-        }
-        Some(field) if LIST_FIELDS.contains(field) => features::POOLS,
-        Some(field) if fleet::FIELDS.contains(field) || limited_key(key).is_some() => {
-            features::FLEET
-        }
-        Some(field) if stars::FIELDS.contains(field) => features::STARS,
-        Some(field) if field.key == uploads::TENANT_MB_MAX.key => features::CAUSES,
-        Some(field) if field.key == TORCH_NOISE.key => features::JOB_OPTIONS,
-        Some(field) if rollout::FIELDS.contains(field) => features::CLUSTER_ID,
-        Some(field) if field.key.starts_with("archive.") => features::ARCHIVE,
-        Some(field) if field.key.starts_with("models.") => features::MODEL_REGISTRY,
-        Some(field) if ["health.", "regions."].iter().any(|it| field.key.starts_with(it)) => {
-            features::REGIONS
-        }
-        _ => features::SETTINGS,
-    }
+    levels::fields_of(levels::PLAIN)
 }
 
 /// Finds the row of a key; tenants and API keys share one row for each of their settings.
@@ -300,11 +265,10 @@ pub fn field(key: &str) -> Option<&'static Field> {
     if let Some((list, _)) = list_item(key) {
         return list_field(list);
     }
-    let of_tenants = [(WEIGHT_PREFIX, &WEIGHT_FIELD), (KEEP_PREFIX, &archive::KEEP)];
-    let of_keys = fleet::LIMITS.iter().map(|(prefix, field)| (*prefix, field));
-    for (prefix, field) in of_tenants.into_iter().chain(of_keys) {
-        if let Some(tenant) = key.strip_prefix(prefix) {
-            return (1..=limits::NAME_BYTES_MAX).contains(&tenant.len()).then_some(field);
+    for field in levels::fields_of(levels::NAMED) {
+        let (prefix, _) = field.key.split_once('<').expect("it has a placeholder");
+        if let Some(name) = key.strip_prefix(prefix) {
+            return (1..=limits::NAME_BYTES_MAX).contains(&name.len()).then_some(field);
         }
     }
     fields().find(|field| field.key == key)

@@ -72,7 +72,7 @@ pub(super) static OF_LEVEL_26: [Field; 2] = [
 
 /// Walks the rows of the list settings.
 pub fn list_fields() -> impl Iterator<Item = &'static Field> {
-    LIST_FIELDS.iter().chain(&OF_LEVEL_26)
+    super::levels::fields_of(super::levels::LISTS)
 }
 
 /// Finds the row of a list setting.
