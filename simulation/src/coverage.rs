@@ -53,7 +53,8 @@ pub const CLUSTER: [&str; 80] = [
 /// What the cluster rig must reach where features meet.
 #[rustfmt::skip]
 const FEATURE_PATHS: &[&str] = &[
-    "fault full image store",
+    "fault full image store", "fault slow line", "fault lost link", "fault cloned disk", "operator change a vote",
+    "a clone retires", "a resent command is recognised", "operator replace once", "a majority commits during a fault",
     "operator create key", "operator revoke key", "operator close", "operator add LoRA", "operator remove LoRA",
     "operator remove model", "operator back up", "operator switch region", "operator drill",
     "operator rehearse a restore", "operator start a namesake", "operator wipe every disk",

@@ -8,6 +8,7 @@
 pub(crate) mod archive;
 mod backups;
 mod cluster;
+mod consensus;
 mod erasures;
 mod other_cluster;
 mod shared;
@@ -174,7 +175,8 @@ impl Diagnostics {
         let (model, config) = (self.check_model(&engines), self.check_shared_config(&status));
         let (disk, backups, (model, model_files), ways, config, learners) =
             tokio::join!(disk, backups, model, ways, config, self.check_learners(&status));
-        let mut findings = [vec![part_in_raft(&status)], disk].concat();
+        let consensus = consensus::findings(self.replica.log.diagnosis());
+        let mut findings = [vec![part_in_raft(&status)], consensus, disk].concat();
         let usage = self.artifacts.usage();
         findings.extend(usage.map(|it| rules::image_store(it.bytes, it.bytes_max, it.is_full)));
         findings.extend(self.check_certificates(&status).into_iter().chain(backups));

@@ -12,7 +12,7 @@ use crate::requests::Requests;
 use crate::{CATCH_UP_MAX, OPINIONS_MAX, RequestContext, convert};
 use atelier_artifacts::Artifacts;
 use atelier_ports::maintenance::Upkeep;
-use atelier_ports::members::Change;
+use atelier_ports::members::{Change, Guards};
 use atelier_ports::{Clock, RaftStatus};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
@@ -230,11 +230,11 @@ impl Members {
             let node = convert::node(request.node)?;
             self.replica.confirm_caller(deadline).await?;
             self.check_permanent(node)?;
-            let is_accepted = request.accept_two_voters || request.force;
-            self.check_pair(is_accepted, deadline, |voters| voters.insert(node)).await?;
+            let guards = Guards::new(request.force, request.accept_two_voters);
+            self.check_pair(guards, deadline, |voters| voters.insert(node)).await?;
             let is_repeat = self.replica.raft_status().voters.contains(&node);
             let change = Change::Promote(node);
-            let change = self.replica.leader.change(&change, request.force, deadline);
+            let change = self.replica.leader.change_guarded(&change, guards, deadline);
             let promoted = match is_repeat {
                 true => change.await,
                 false => {
@@ -273,14 +273,14 @@ impl Members {
                 return Ok(());
             }
             let begun = self.clock.now();
-            let is_accepted = request.accept_two_voters || request.force;
-            self.check_pair(is_accepted, deadline, |voters| voters.remove(&node)).await?;
+            let guards = Guards::new(request.force, request.accept_two_voters);
+            self.check_pair(guards, deadline, |voters| voters.remove(&node)).await?;
             let mut departure = self.begin_departure(node, deadline);
             if !request.force && !request.skip_hand_over {
                 self.hand_over(&mut departure, None, &author, deadline).await?;
             }
             let left = deadline.saturating_sub(self.clock.now().saturating_sub(begun));
-            self.replica.leader.change(&Change::Remove(node), request.force, left).await?;
+            self.replica.leader.change_guarded(&Change::Remove(node), guards, left).await?;
             self.forget_node(node, author, deadline).await?;
             tracing::info!(node = node.0, "member removed");
             Ok(())
@@ -296,15 +296,15 @@ impl Members {
         }
     }
 
-    /// Refuses a change of the voters that would leave two of them where there were not: both are needed, and one of
-    /// two fails sooner than one alone.
+    /// Refuses a change that would leave two voters, before any data is copied for it. The leader checks
+    /// that again under its lock.
     async fn check_pair(
         &self,
-        is_accepted: bool,
+        guards: Guards,
         within: Duration,
         change: impl FnOnce(&mut BTreeSet<NodeId>) -> bool,
     ) -> Result<(), Status> {
-        if is_accepted {
+        if !guards.refuses_two_voters {
             return Ok(());
         }
         self.replica.know_the_newest(within).await?;

@@ -32,7 +32,7 @@ pub struct Replica {
     pub(crate) log: Arc<dyn Log>,
     view: ViewHandle,
     authenticator: Authenticator,
-    proposer: Proposer,
+    pub(crate) proposer: Proposer,
     pub(crate) leader: Leader,
     clock: Arc<dyn Clock>,
     reads: linearizable_read::Reads,

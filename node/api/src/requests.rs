@@ -81,7 +81,8 @@ impl Requests {
     ) -> Result<T, Status> {
         context.require(Permission::Any)?;
         let begun = self.clock.now();
-        let result = context.run(operation).await;
+        let result =
+            context.run(operation).await.map_err(|it| self.replica.explain_unavailable(it));
         let outcome = result.as_ref().map_or_else(|status| name_of(status.code()), |_| "ok");
         self.metrics.called(api, outcome, self.clock.now().saturating_sub(begun));
         if let Err(status) = &result {

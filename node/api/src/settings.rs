@@ -2,7 +2,7 @@
 
 use crate::archive::Archive;
 use crate::convert::{self, WantedSettings};
-use crate::error::{not_proposed, refused};
+use crate::error::refused;
 use crate::gateway::Common;
 use crate::messages::errors;
 use crate::replica::{Replica, level_needed};
@@ -16,12 +16,13 @@ use atelier_proto::rpc;
 use atelier_state::settings::{SettingChange, WEBHOOKS_ALLOW, level_of};
 use atelier_state::{Command, Refusal, Reply, SetSettings, features};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tonic::{Code, Status};
 
 /// How often a change that expects no version is tried against the newest one. Others would have to
 /// change the settings between each reading and writing.
 const TRIES_MAX: u32 = 8;
+/// Names a change in an error.
+const WHAT: &str = "changing the settings";
 
 fn starts_keeping(change: &atelier_state::SettingChange) -> bool {
     change.key.starts_with(atelier_state::settings::KEEP_PREFIX)
@@ -116,31 +117,17 @@ impl Settings {
                 }
                 let author = author.clone();
                 let set = SetSettings { expected_version: expected, changes, author };
-                let command = self.replica.with_caller(Command::SetSettings(set.clone()));
-                let index = match self.proposer.propose_within(command, deadline).await {
-                    Ok((index, Reply::Refused(refusal))) => {
-                        let is_stale = matches!(refusal, Refusal::StaleVersion(_));
-                        // A view that does not come that far cannot tell whether an earlier attempt made the change.
-                        if is_stale {
-                            self.replica.show(index, "changing the settings").await?;
-                        }
-                        if is_stale && self.is_made(&set) {
-                            index
-                        } else if is_stale && request.expected_version.is_none() {
-                            continue;
-                        } else {
-                            return Err(refused(&refusal));
-                        }
-                    }
-                    Ok((index, _)) => index,
-                    Err(failure) => {
-                        let leader = self.replica.leader.address();
-                        let what = "changing the settings";
-                        return Err(not_proposed(&failure, what, leader.as_deref()));
-                    }
-                };
-                self.replica.acknowledged.fetch_max(index.0, Ordering::Relaxed);
-                self.replica.show(index, "changing the settings").await?;
+                let command = self.replica.with_caller(Command::SetSettings(set));
+                let proposed = self.proposer.propose_within(command, deadline).await;
+                if let Ok((index, Reply::Refused(Refusal::StaleVersion(_)))) = proposed
+                    && request.expected_version.is_none()
+                {
+                    self.replica.show(index, WHAT).await?;
+                    continue;
+                }
+
+                let (index, _) = self.replica.acknowledge(proposed, WHAT)?;
+                self.replica.show(index, WHAT).await?;
                 return Ok(convert::settings(&self.replica.state()));
             }
             Err(errors::settings_contended().status(Code::FailedPrecondition))
@@ -184,17 +171,5 @@ impl Settings {
             change.value.is_some() && state.settings().get(&change.key) == change.value
         };
         applied >= last && changes.iter().all(is_made)
-    }
-
-    /// Says whether a change was made by an earlier attempt of this very call, whose answer was lost: the proposer
-    /// repeats itself. Others that ask the same have another author, or another time.
-    fn is_made(&self, set: &SetSettings) -> bool {
-        let state = self.replica.state();
-        let mut made = state.settings_history().rev();
-        made.any(|record| {
-            record.version == set.expected_version + 1
-                && record.after == set.changes
-                && record.author == set.author
-        })
     }
 }

@@ -15,7 +15,7 @@ use atelier_artifacts::{
 };
 use atelier_codec::{command_from_proto, reply_to_proto};
 use atelier_engine::port::{Engine, EngineInfo, EngineState, Vitals};
-use atelier_ports::members::{Change, Members, MembersError};
+use atelier_ports::members::{Change, Guards, Members, MembersError};
 use atelier_ports::view::View;
 use atelier_ports::{Clock, Log, ProposeError, RaftStatus};
 use atelier_proto::metadata;
@@ -411,7 +411,8 @@ impl Peer for PeerService {
         &self,
         request: Request<ChangeMembersRequest>,
     ) -> Result<Response<ChangeMembersReply>, Status> {
-        let ChangeMembersRequest { cluster, change, force } = request.into_inner();
+        let ChangeMembersRequest { cluster, change, force, refuses_two_voters } =
+            request.into_inner();
         self.check_cluster(&cluster)?;
         self.check_leads()?;
         let change = match change {
@@ -430,7 +431,12 @@ impl Peer for PeerService {
             }
             None => return Err(Status::invalid_argument("this node does not support the change")),
         };
-        match self.parts.members.change(change, force).await {
+        match self
+            .parts
+            .members
+            .change_guarded(change, Guards::new(force, !refuses_two_voters))
+            .await
+        {
             Ok(()) => Ok(Response::new(ChangeMembersReply {})),
             Err(MembersError::NotLeader { leader }) => Err(not_leader(leader)),
             Err(error @ MembersError::Behind(_)) => Err(Status::out_of_range(error.to_string())),

@@ -1,16 +1,20 @@
 //! Proposes commands to the replicated log from any node.
 //!
 //! ```text
-//!   propose ─► queue ─► Batcher ─► carriers ─┬─► Log::propose      here, when leading
-//!                                  ▲     │  └─► Peer.Propose      else, one hop
-//!                                  └─────┘ back-off, held over an election
+//!   propose ─► queue ─► Batcher ─► Forwarder ─┬─► Log::propose    if this node leads
+//!                                   ▲    │    └─► Peer.Propose    otherwise, one hop
+//!                                   └────┘ retries with backoff, also across an election
 //! ```
 //!
-//! Owns batching, the way to the leader, and the memory of what may have been applied. It must not
-//! know what a command means, but for one thing: all but AllocateNode may be repeated, since they
-//! name a job or a token or a node, and `apply` knows what it has seen. Order is kept within a
-//! batch and not between batches; whoever needs an order waits for the answer before the next
-//! command.
+//! A request or its reply can be lost, so a command may be sent several times. One rule covers every
+//! command, and callers need none of their own:
+//!
+//! - Each command gets a request id, by which `apply` returns the first reply to a later copy.
+//! - A refusal of a later copy is reported as an unknown outcome, because an earlier copy may still
+//!   arrive, or may have been applied without a record of its id.
+//!
+//! Commands keep their order within a batch, but not between batches. A caller that needs an order
+//! waits for each reply.
 
 mod batcher;
 mod forwarder;
@@ -18,10 +22,14 @@ mod forwarder;
 use crate::worker::AcceptTimes;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::tasks;
+use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, Entropy, Log};
 use atelier_state::command::Command;
+use atelier_state::features::RECORDED_FACTS;
 use atelier_state::limits::ENTRY_BYTES_MAX;
+use atelier_state::mutants::FeatureBug;
 use atelier_state::reply::{LogIndex, Reply};
+use atelier_state::requests::RequestId;
 use batcher::{Batcher, Next};
 use forwarder::Carrier;
 use futures_util::FutureExt;
@@ -107,6 +115,8 @@ pub struct Proposer {
     asks: mpsc::Sender<Ask>,
     together: Arc<Semaphore>,
     clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
+    view: ViewHandle,
     deadline: Duration,
     accept_times: Arc<AcceptTimes>,
 }
@@ -131,7 +141,8 @@ impl Proposer {
         shutdown: CancellationToken,
     ) -> (Proposer, JoinHandle<()>) {
         let (asks, waiting) = mpsc::channel(COMMANDS_WAITING_MAX);
-        let clock = parts.clock.clone();
+        let (clock, entropy) = (parts.clock.clone(), parts.entropy.clone());
+        let view = parts.log.view_handle();
         let deadline = settings.deadline;
         let carrier = Arc::new(Carrier::new(parts, settings));
         let running = run(waiting, clock.clone(), carrier, shutdown.clone());
@@ -140,7 +151,8 @@ impl Proposer {
             running.await;
         });
         let together = Arc::new(Semaphore::new(TOGETHER_MAX));
-        (Proposer { asks, together, clock, deadline, accept_times: Arc::default() }, task)
+        let accept_times = Arc::default();
+        (Proposer { asks, together, clock, entropy, view, deadline, accept_times }, task)
     }
 
     /// Returns the times that this node took to accept requests. Clones share them.
@@ -232,6 +244,7 @@ impl Proposer {
     }
 
     fn ask(&self, command: Command, within: Duration) -> Result<(Ask, Answer), ProposeFailure> {
+        let command = self.identify(command);
         let bytes = bytes_of(&command);
         if bytes > ENTRY_BYTES_MAX {
             return Err(ProposeFailure::Refused(format!(
@@ -243,6 +256,24 @@ impl Proposer {
         let deadline = self.clock.now() + within;
         let ask = Ask { command, bytes, deadline, doubtful: doubtful.clone(), answer };
         Ok((ask, Answer { doubtful, answered }))
+    }
+
+    /// Gives a command its request id, once every node can decode that.
+    fn identify(&self, command: Command) -> Command {
+        let View { state, applied } = self.view.get();
+        if state.features() < RECORDED_FACTS || FeatureBug::ResendRefused.is_on() {
+            return command;
+        }
+
+        let mut nonce = [0; 8];
+        self.entropy.fill(&mut nonce);
+        let id = match command.action() {
+            Command::SetSettings(set) if FeatureBug::RequestIdFromContent.is_on() => {
+                RequestId::new(LogIndex(set.expected_version), set.author.at_ms)
+            }
+            _ => RequestId::new(applied, u64::from_le_bytes(nonce)),
+        };
+        Command::Identified(id, Box::new(command))
     }
 }
 
@@ -352,12 +383,15 @@ fn take(batcher: &mut Batcher<Ask>, ask: Ask, now: Duration) {
 fn bytes_of(command: &Command) -> usize {
     /// Covers the entry's framing, and a submission's tags and numbers at their longest.
     const FIXED: usize = 128;
-    const ON_BEHALF_OF: usize = 32;
+    /// For a caller, or a request id.
+    const WRAPPER: usize = 40;
 
     match command {
         // Measuring copies a command's strings, which the submit path avoids.
         Command::Submit(submit) => FIXED + submit.text_bytes(),
-        Command::OnBehalfOf(_, command) => ON_BEHALF_OF + bytes_of(command),
+        Command::OnBehalfOf(_, command) | Command::Identified(_, command) => {
+            WRAPPER + bytes_of(command)
+        }
         _ => FIXED + prost::Message::encoded_len(&atelier_codec::command_to_proto(command)),
     }
 }

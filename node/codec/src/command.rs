@@ -135,6 +135,10 @@ fn level_14_to_proto(command: &Command) -> Kind {
             caller: Some(auth::caller_to_proto(*caller)),
             command: Some(Box::new(command_to_proto(command))),
         })),
+        Command::Identified(id, command) => Kind::Identified(Box::new(pb::Identified {
+            id: Some(crate::requests::id_to_proto(*id)),
+            command: Some(Box::new(command_to_proto(command))),
+        })),
         Command::ChangeFleet(change) => fleet::change_to_proto(change),
         Command::ChangePools(change) => pools::change_to_proto(change),
         Command::Charge(charge) => Kind::Charge(fleet::charge_to_proto(charge)),
@@ -303,6 +307,11 @@ fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
             let command = outer.command.ok_or_else(|| DecodeError::missing("command"))?;
             let caller = auth::caller_from_proto(outer.caller)?;
             Command::OnBehalfOf(caller, Box::new(command_from_proto(*command)?))
+        }
+        Kind::Identified(outer) => {
+            let command = outer.command.ok_or_else(|| DecodeError::missing("command"))?;
+            let id = crate::requests::id_from_proto(outer.id)?;
+            Command::Identified(id, Box::new(command_from_proto(*command)?))
         }
         Kind::JoinFleet(pb::JoinFleet { address, region, nonce }) => {
             Command::ChangeFleet(FleetChange::Join { address, region, nonce })

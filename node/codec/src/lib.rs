@@ -20,6 +20,7 @@ pub mod records;
 pub mod regions;
 pub mod registry;
 mod reply;
+pub mod requests;
 pub mod setbacks;
 pub mod webhooks;
 

@@ -82,15 +82,36 @@ pub fn timing(node: u64, round_trip: Duration, timeout: Duration) -> Option<Find
     if round_trip <= timeout * 3 / 4 {
         return None;
     }
-    // The ratios of the defaults, which suit 100 ms. `atelier cluster init` uses the same.
-    let planned_ms = round_trip.as_millis().next_multiple_of(20).max(100);
-    let (heartbeat, min, max) = (planned_ms * 3 / 4, planned_ms * 5 / 2, planned_ms * 9 / 2);
-    let fix = text::fix_raft_timing(heartbeat, min, max, (planned_ms * 10).max(3_000));
+    let [heartbeat, min, max, lease] = timers_for(round_trip);
+    let fix = text::fix_raft_timing(heartbeat, min, max, lease);
     let found = text::round_trip_too_long(node, ms(round_trip), timeout.as_millis());
     Some(match round_trip > timeout {
         true => failure(text::check_timing(), found, fix),
         false => warning(text::check_timing(), found, fix),
     })
+}
+
+/// Returns `raft.heartbeat_ms`, `raft.election_ms_min`, `raft.election_ms_max` and the least
+/// `jobs.lease_ms` for a round trip.
+pub fn timers_for(round_trip: Duration) -> [u128; 4] {
+    // The ratios of the defaults, which suit 100 ms. `atelier cluster init` uses the same.
+    let planned_ms = round_trip.as_millis().next_multiple_of(20).max(100);
+    [planned_ms * 3 / 4, planned_ms * 5 / 2, planned_ms * 9 / 2, (planned_ms * 10).max(3_000)]
+}
+
+/// Gives every finding about timing the longest of their timers, since all nodes need the same.
+pub fn unify_timing<'a>(findings: impl IntoIterator<Item = &'a mut Finding>) {
+    let check = text::check_timing().to_string();
+    let mut timings: Vec<_> = findings.into_iter().filter(|it| it.check == check).collect();
+    let heartbeat_ms = |finding: &Finding| -> Option<u64> {
+        finding.fix_details.first()?.args.get("heartbeat_ms")?.parse().ok()
+    };
+    let Some(longest) = timings.iter().max_by_key(|it| heartbeat_ms(it)) else { return };
+
+    let (fix, fix_details) = (longest.fix.clone(), longest.fix_details.clone());
+    for finding in &mut timings {
+        (finding.fix, finding.fix_details) = (fix.clone(), fix_details.clone());
+    }
 }
 
 /// Reports the keys in which a node differs from the most common value; the lowest id breaks a tie.

@@ -63,6 +63,7 @@ pub fn judge(facts: &Facts) -> Vec<(Option<u64>, Finding)> {
     nodes.extend(facts.regions.iter().flat_map(|it| regions::of_the_workers(it, &permanent)));
     nodes.extend(regions::unlabelled(&permanent));
     electorate.correct_remedies(&mut nodes);
+    crate::node::unify_timing(nodes.iter_mut().map(|(_, finding)| finding));
 
     let nodes = nodes.into_iter().map(|(node, finding)| (Some(node), finding));
     cluster.into_iter().map(|finding| (None, finding)).chain(nodes).collect()

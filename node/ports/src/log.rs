@@ -4,6 +4,7 @@ use crate::view::{View, ViewHandle};
 use atelier_state::{Command, LogIndex, NodeId, Reply};
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// Orders commands for the whole cluster and applies them here.
@@ -47,6 +48,25 @@ pub trait Log: Send + Sync + 'static {
         // A log that makes no such entries leaves it to the scheduler.
         let _ = workers;
     }
+
+    /// Returns what this node has found out about faults of the consensus.
+    fn diagnosis(&self) -> Diagnosis {
+        Diagnosis::default()
+    }
+}
+
+/// Faults of the consensus that a [`RaftStatus`] does not show.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Diagnosis {
+    /// The old and the new voters of a joint configuration that has lasted too long.
+    pub lasting_joint: Option<[BTreeSet<NodeId>; 2]>,
+    /// Where a copy of this node's data directory was started recently.
+    pub clone: Option<String>,
+    /// The slowest voter and its round trip, if too few are fast enough for the heartbeat timeout.
+    pub slow_voter: Option<(NodeId, Duration)>,
+    /// Why this empty node founds no cluster yet.
+    pub founding_delay: Option<String>,
 }
 
 /// An entry that was applied.

@@ -23,6 +23,35 @@ pub enum Change {
     Transfer(Option<NodeId>, BTreeSet<NodeId>),
 }
 
+impl Change {
+    /// Returns the node that may lose a vote, and the one that may get one.
+    pub fn votes(&self) -> (Option<NodeId>, Option<NodeId>) {
+        match *self {
+            Change::Promote(comes) => (None, Some(comes)),
+            Change::Remove(leaves) | Change::Demote(leaves) => (Some(leaves), None),
+            Change::Replace(leaves, comes) => (Some(leaves), Some(comes)),
+            Change::AddLearner(..) | Change::Transfer(..) => (None, None),
+        }
+    }
+}
+
+/// The checks that a change must pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Guards {
+    /// A majority of the voters must respond, before the change and after it.
+    pub needs_quorum: bool,
+    /// The number of voters must not become two.
+    pub refuses_two_voters: bool,
+}
+
+impl Guards {
+    /// Returns the checks of a request. A forced one has none.
+    pub fn new(force: bool, accepts_two_voters: bool) -> Guards {
+        Guards { needs_quorum: !force, refuses_two_voters: !force && !accepts_two_voters }
+    }
+}
+
 /// Changes who replicates and who votes.
 pub trait Members: Send + Sync + 'static {
     /// Makes sure that the voters who answer are enough to agree upon a change, and upon anything after it.
@@ -76,32 +105,44 @@ pub trait Members: Send + Sync + 'static {
         to: Option<NodeId>,
         avoided: BTreeSet<NodeId>,
     ) -> BoxFuture<'_, Result<(), MembersError>>;
+
+    /// Checks a change and makes it.
+    ///
+    /// The default checks only the quorum, and takes no lock. An implementation with concurrent
+    /// callers must override it, so that no other change comes between the checks and this one.
+    ///
+    /// # Errors
+    /// See [`MembersError`].
+    fn change_guarded(
+        &self,
+        change: Change,
+        guards: Guards,
+    ) -> BoxFuture<'_, Result<(), MembersError>> {
+        Box::pin(async move {
+            let (leaves, comes) = change.votes();
+            if guards.needs_quorum && (leaves, comes) != (None, None) {
+                self.check_quorum(leaves, comes).await?;
+            }
+            match change {
+                Change::AddLearner(node, address) => self.add_learner(node, address).await,
+                Change::Promote(node) => self.promote(node).await,
+                Change::Remove(node) => self.remove(node).await,
+                Change::Demote(node) => self.demote(node).await,
+                Change::Replace(leaves, comes) => self.replace(leaves, comes).await,
+                Change::Transfer(to, avoided) => self.transfer(to, avoided).await,
+            }
+        })
+    }
 }
 
 impl dyn Members {
-    /// Makes a change. One that the voters who answer could not agree upon would wait in the log, and later writes
-    /// behind it, so it is refused unless it is forced.
+    /// Makes a change. Unless it is forced, it is refused if too few voters respond: it would wait in
+    /// the log, and every later write behind it.
     ///
     /// # Errors
-    /// As [`MembersError`] tells.
+    /// See [`MembersError`].
     pub async fn change(&self, change: Change, force: bool) -> Result<(), MembersError> {
-        let (leaves, comes) = match change {
-            Change::Promote(comes) => (None, Some(comes)),
-            Change::Remove(leaves) | Change::Demote(leaves) => (Some(leaves), None),
-            Change::Replace(leaves, comes) => (Some(leaves), Some(comes)),
-            Change::AddLearner(..) | Change::Transfer(..) => (None, None),
-        };
-        if !force && (leaves, comes) != (None, None) {
-            self.check_quorum(leaves, comes).await?;
-        }
-        match change {
-            Change::AddLearner(node, address) => self.add_learner(node, address).await,
-            Change::Promote(node) => self.promote(node).await,
-            Change::Remove(node) => self.remove(node).await,
-            Change::Demote(node) => self.demote(node).await,
-            Change::Replace(leaves, comes) => self.replace(leaves, comes).await,
-            Change::Transfer(to, avoided) => self.transfer(to, avoided).await,
-        }
+        self.change_guarded(change, Guards::new(force, true)).await
     }
 }
 

@@ -166,7 +166,7 @@ impl Moves {
 
     async fn announce(&self, moved_node: u64, address: &str, to: u64, at: &str) {
         let (cluster, moved_to) = (self.options.cluster.clone(), address.to_owned());
-        let request = DiskRequest { cluster, to, moved_node, moved_to };
+        let request = DiskRequest { cluster, to, moved_node, moved_to, prober: None };
         drop(disk_identity::send(self.dial.as_ref(), at, request).await);
     }
 }

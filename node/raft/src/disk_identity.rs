@@ -21,14 +21,17 @@ use super::codec::DecodeError;
 use super::network::MESSAGE_BYTES_MAX;
 use atelier_ports::store::COME_BACK;
 use atelier_ports::tasks;
-use atelier_ports::{Dial, Purpose, Store};
+use atelier_ports::{Dial, Line, Purpose, Store};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::raft_client::RaftClient;
 use atelier_storage::{DiskId, identity};
+use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
@@ -36,12 +39,18 @@ use tonic::{Request, Status};
 const METADATA: &str = "atelier-disk";
 /// The longest wait for a node's answer which disk it has.
 const ASK_MS: u64 = 1_000;
+/// How long a clone is reported. It retires at once, so it is seen only once.
+const CLONE_REPORTED: Duration = Duration::from_hours(24);
 
 /// This node's disk, and whether it turned out not to be what the cluster knows.
 #[derive(Clone)]
 pub(super) struct OwnDisk {
     pub(super) node: u64,
     pub(super) id: DiskId,
+    /// Tells this process from another one with a copy of the disk.
+    pub(super) process: Bytes,
+    /// Where such a copy was last seen, and when.
+    clone: Arc<Mutex<Option<(String, Instant)>>>,
     store: Arc<dyn Store>,
     unfit: Arc<OnceLock<String>>,
     /// Has a receiver while the directory is being marked as unusable.
@@ -57,11 +66,38 @@ pub(super) struct DiskReport {
     pub(super) blank: bool,
     /// The address in its configuration; empty from a version that does not report it.
     pub(super) address: String,
+    /// Its process; empty from a version that does not report it.
+    pub(super) process: Bytes,
+    /// The log index of its membership, and the prober's address there.
+    pub(super) prober_address: (u64, String),
 }
 
 impl OwnDisk {
-    pub(super) fn new(node: u64, id: DiskId, store: Arc<dyn Store>) -> OwnDisk {
-        OwnDisk { node, id, store, unfit: Arc::default(), marking: watch::Sender::new(()) }
+    pub(super) fn new(node: u64, id: DiskId, process: DiskId, store: Arc<dyn Store>) -> OwnDisk {
+        let process = Bytes::copy_from_slice(process.as_bytes());
+        let (clone, unfit, marking) = (Arc::default(), Arc::default(), watch::Sender::new(()));
+        OwnDisk { node, id, process, clone, store, unfit, marking }
+    }
+
+    /// Records a prober that runs on a copy of this disk.
+    pub(super) fn note_prober(&self, prober: &pb::Prober, own: &str, sender: Option<SocketAddr>) {
+        if prober.disk != self.id.as_bytes() || prober.process == self.process {
+            return;
+        }
+
+        // A clone of the whole machine has this node's configuration.
+        let place = match sender {
+            Some(sender) if prober.address == own => sender.ip().to_string(),
+            _ => prober.address.clone(),
+        };
+        tracing::warn!(place, "a copy of this node's data directory was started");
+        *self.clone.lock().unwrap_or_else(PoisonError::into_inner) = Some((place, Instant::now()));
+    }
+
+    /// Returns where a copy of this disk was started recently.
+    pub(super) fn recent_clone(&self) -> Option<String> {
+        let clone = self.clone.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        clone.filter(|(_, seen)| seen.elapsed() < CLONE_REPORTED).map(|(place, _)| place)
     }
 
     /// Refuses a request that is meant for another disk.
@@ -107,7 +143,11 @@ impl OwnDisk {
              or holds a different entry: an older copy of its directory was restored, or its disk \
              lost acknowledged writes; {COME_BACK}"
         );
+        self.retire(reason);
+    }
 
+    /// Stops this node, and marks its directory so that it does not start again.
+    pub(super) fn retire(&self, reason: String) {
         // Before the reason is visible, since that can start a shutdown.
         let marking = self.marking.subscribe();
         if self.unfit.set(reason.clone()).is_err() {
@@ -118,15 +158,12 @@ impl OwnDisk {
             let noted = tasks::blocking(move || identity::give_up(store.as_ref(), &reason)).await;
             drop(marking);
             if !matches!(noted, Ok(Ok(()))) {
-                tracing::warn!(
-                    "cannot mark the directory as unusable; the data loss will be detected again \
-                     if the leader stays the same"
-                );
+                tracing::error!("cannot mark the directory as unusable; do not restart this node");
             }
         });
     }
 
-    /// Waits for the write of [`Self::went_back`]. Without it, the node could start again and vote.
+    /// Waits for the write of [`Self::retire`]. Without it, the node could start again and vote.
     pub(super) async fn finish_marking(&self) {
         self.marking.closed().await;
     }
@@ -218,20 +255,34 @@ pub(super) async fn send(
 ) -> Result<DiskReport, Status> {
     let line = dial.line(address, Purpose::Control);
     let line = line.map_err(|error| Status::invalid_argument(error.to_string()))?;
+    send_over(line, request, Duration::from_millis(ASK_MS)).await
+}
+
+/// As [`send`], over a connection that the caller keeps.
+pub(super) async fn send_over(
+    line: Line,
+    request: pb::DiskRequest,
+    timeout: Duration,
+) -> Result<DiskReport, Status> {
     let mut client = RaftClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let answer = tokio::time::timeout(Duration::from_millis(ASK_MS), client.disk(request)).await;
+    let answer = tokio::time::timeout(timeout, client.disk(request)).await;
     match answer {
         Ok(Ok(reply)) => {
-            let pb::DiskReply { disk, blank, address } = reply.into_inner();
-            let id = DiskId::from_bytes(&disk);
-            Ok(DiskReport { id, blank, address })
+            let reply = reply.into_inner();
+            Ok(DiskReport {
+                id: DiskId::from_bytes(&reply.disk),
+                blank: reply.blank,
+                address: reply.address,
+                process: reply.process,
+                prober_address: (reply.membership_index, reply.prober_address),
+            })
         }
         // A version that has no ids takes part as it always did.
         Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
             Ok(DiskReport { blank: true, ..DiskReport::default() })
         }
         Ok(Err(status)) => Err(status),
-        Err(_) => Err(Status::deadline_exceeded(format!("no answer within {ASK_MS} ms"))),
+        Err(_) => Err(Status::deadline_exceeded(format!("no response within {timeout:?}"))),
     }
 }
 
@@ -252,7 +303,7 @@ mod tests {
     #[test]
     fn a_request_for_another_disk_is_refused_and_an_empty_node_learns_of_its_loss() {
         let [own, other] = [1, 2].map(|n| DiskId::from_bytes(&[n; 16]).expect("sixteen bytes"));
-        let disk = OwnDisk::new(3, own, Arc::new(MemoryStore::new()));
+        let disk = OwnDisk::new(3, own, own, Arc::new(MemoryStore::new()));
         let meant = |id| {
             let mut request = Request::new(());
             mean(&mut request, id);

@@ -11,6 +11,12 @@ use std::io;
 /// How the reason begins for which such a node has stopped.
 pub const BROKEN: &str = "an invariant of Raft is broken";
 
+/// Ends the reason if the cluster has lost entries that this node knows to be committed.
+pub(super) const ONLY_COPY: &str = "the other voters have lost committed entries, probably because \
+    one was restored from a snapshot or cloned. This data directory may hold the only copy of \
+    acknowledged jobs, so do not delete it. To keep them, stop all nodes and run `atelier cluster \
+    recover` here; to give them up, replace this node";
+
 /// A vote that was promised is never taken back: else two could win one term.
 pub(super) fn vote_rises(promised: Option<&Vote>, now: &Vote) -> io::Result<()> {
     match promised {
@@ -29,9 +35,9 @@ pub(super) fn follows(last: Option<&LogId>, next: &LogId) -> io::Result<()> {
 /// Nothing that is known to be committed is cut off.
 pub(super) fn keeps_committed(committed: Option<&LogId>, first_cut: u64) -> io::Result<()> {
     match committed {
-        Some(committed) if first_cut <= committed.index() => {
-            broken(format!("the log would be cut at {first_cut}, and {committed} is committed"))
-        }
+        Some(committed) if first_cut <= committed.index() => broken(format!(
+            "the log would be cut at {first_cut}, and {committed} is committed; {ONLY_COPY}"
+        )),
         _ => Ok(()),
     }
 }

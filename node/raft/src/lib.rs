@@ -33,6 +33,7 @@ mod eager_assign;
 mod fast_failover;
 mod force_new_cluster;
 mod heartbeats;
+mod initialize;
 mod invariants;
 mod leader_transfer;
 mod legacy;
@@ -44,8 +45,8 @@ mod members_port;
 mod network;
 mod node;
 mod options;
+mod probe;
 mod proposal_batcher;
-mod read_index;
 mod recover;
 mod restore;
 mod runtime;
@@ -56,13 +57,13 @@ mod status;
 #[cfg(test)]
 mod suite;
 mod types;
-mod vote_move;
 
+pub use initialize::InitializeClusterError;
 pub use invariants::BROKEN as INVARIANT_BROKEN;
 pub use leader_transfer::{SnapshotError, TransferError};
 #[doc(hidden)]
 pub use legacy::{base_of, generation_of};
-pub use members::{ChangeMembersError, InitializeClusterError};
+pub use members::ChangeMembersError;
 pub use node::{RaftNode, StartError};
 pub use options::RaftOptions;
 pub use recover::next_lineage;

@@ -1,11 +1,16 @@
 //! Implements the membership port for the Raft node.
 
+use crate::members::Turn;
 use crate::{ChangeMembersError, RaftNode, TransferError};
 use atelier_ports::Log;
-use atelier_ports::members::{Members, MembersError};
+use atelier_ports::members::{Change, Guards, Members, MembersError};
 use atelier_state::NodeId;
+use atelier_state::mutants::FeatureBug;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
+
+const TWO_VOTERS: &str = "another change came first, so this one would leave two voters, and the \
+    failure of either would stop the cluster; check `atelier member list`";
 
 impl Members for RaftNode {
     fn check_quorum(
@@ -13,7 +18,9 @@ impl Members for RaftNode {
         leaves: Option<NodeId>,
         comes: Option<NodeId>,
     ) -> BoxFuture<'_, Result<(), MembersError>> {
-        Box::pin(async move { RaftNode::check_quorum(self, leaves, comes).await.map_err(told) })
+        Box::pin(
+            async move { RaftNode::check_quorum(self, leaves, comes).await.map_err(port_error) },
+        )
     }
 
     fn add_learner(
@@ -21,28 +28,30 @@ impl Members for RaftNode {
         node: NodeId,
         address: String,
     ) -> BoxFuture<'_, Result<(), MembersError>> {
-        Box::pin(async move { RaftNode::add_learner(self, node, address).await.map_err(told) })
+        Box::pin(
+            async move { RaftNode::add_learner(self, node, address).await.map_err(port_error) },
+        )
     }
 
     fn promote(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembersError>> {
         Box::pin(async move {
             check_permanent(self, node)?;
-            RaftNode::promote(self, node).await.map_err(told)
+            RaftNode::promote(self, node).await.map_err(port_error)
         })
     }
 
     fn remove(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembersError>> {
-        Box::pin(async move { RaftNode::remove(self, node).await.map_err(told) })
+        Box::pin(async move { RaftNode::remove(self, node).await.map_err(port_error) })
     }
 
     fn demote(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembersError>> {
-        Box::pin(async move { RaftNode::demote(self, node).await.map_err(told) })
+        Box::pin(async move { RaftNode::demote(self, node).await.map_err(port_error) })
     }
 
     fn replace(&self, leaves: NodeId, comes: NodeId) -> BoxFuture<'_, Result<(), MembersError>> {
         Box::pin(async move {
             check_permanent(self, comes)?;
-            RaftNode::replace(self, leaves, comes).await.map_err(told)
+            RaftNode::replace(self, leaves, comes).await.map_err(port_error)
         })
     }
 
@@ -59,6 +68,66 @@ impl Members for RaftNode {
             transferred.map_err(not_transferred)
         })
     }
+
+    fn change_guarded(
+        &self,
+        change: Change,
+        guards: Guards,
+    ) -> BoxFuture<'_, Result<(), MembersError>> {
+        Box::pin(async move {
+            let (leaves, comes) = change.votes();
+            let changed = match change {
+                Change::AddLearner(node, at) => RaftNode::add_learner(self, node, at).await,
+                Change::Transfer(to, avoided) => return self.transfer(to, avoided).await,
+                Change::Promote(node) => {
+                    self.promote_in(&mut checked_turn(self, leaves, comes, guards).await?, node)
+                        .await
+                }
+                Change::Demote(node) => {
+                    self.demote_in(&mut checked_turn(self, leaves, comes, guards).await?, node)
+                        .await
+                }
+                Change::Replace(old, new) => {
+                    let mut turn = checked_turn(self, leaves, comes, guards).await?;
+                    self.replace_in(&mut turn, old, new).await
+                }
+                Change::Remove(node) => {
+                    let mut turn = checked_turn(self, leaves, comes, guards).await?;
+                    match self.remove_in(&mut turn, node).await {
+                        // An attempt whose reply was lost has removed it.
+                        Err(ChangeMembersError::UnknownNode(_)) => Ok(()),
+                        removed => removed,
+                    }
+                }
+            };
+            changed.map_err(port_error)
+        })
+    }
+}
+
+/// Takes the turn to change votes, and checks the change while it holds that.
+async fn checked_turn(
+    raft: &RaftNode,
+    leaves: Option<NodeId>,
+    comes: Option<NodeId>,
+    mut guards: Guards,
+) -> Result<Turn<'_>, MembersError> {
+    if FeatureBug::ChecksOutsideLock.is_on() && std::mem::take(&mut guards.needs_quorum) {
+        raft.check_quorum(leaves, comes).await.map_err(port_error)?;
+    }
+
+    let turn = raft.inner.changes.turn().await.map_err(port_error)?;
+    if let Some(node) = comes {
+        check_permanent(raft, node)?;
+    }
+    let becomes_two = raft.voters_after(leaves, comes).is_some_and(|after| after.len() == 2);
+    if guards.refuses_two_voters && becomes_two {
+        return Err(MembersError::Refused(TWO_VOTERS.to_owned()));
+    }
+    if guards.needs_quorum {
+        raft.check_quorum(leaves, comes).await.map_err(port_error)?;
+    }
+    Ok(turn)
 }
 
 /// A worker of 0.2.0 is a learner until the leader has removed it. It was marked in the state first.
@@ -71,7 +140,7 @@ fn check_permanent(raft: &RaftNode, node: NodeId) -> Result<(), MembersError> {
     )))
 }
 
-fn told(error: ChangeMembersError) -> MembersError {
+fn port_error(error: ChangeMembersError) -> MembersError {
     match error {
         ChangeMembersError::NotLeader { leader } => MembersError::NotLeader { leader },
         ChangeMembersError::Behind { .. } => MembersError::Behind(error.to_string()),

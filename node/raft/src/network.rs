@@ -26,8 +26,8 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend};
 use std::collections::BTreeMap;
@@ -112,11 +112,6 @@ impl NetworkFactory {
             lines: self.lines.clone(),
         }
     }
-
-    /// Makes the way to a voter, to ask for its vote alone.
-    pub(super) fn voter(&mut self, to: u64, member: &str) -> Network {
-        self.network(to, member, Purpose::Election)
-    }
 }
 
 impl Lines {
@@ -183,9 +178,10 @@ impl Network {
         &self,
         request: &AppendEntriesRequest<TypeConfig>,
         deadline: Duration,
-    ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let mut client = self.client(self.purpose)?;
-        let request = codec::append_request_to_proto(&self.target, request);
+        let mut request = codec::append_request_to_proto(&self.target, request);
+        request.lacks_quorum = self.heard.lacks_quorum();
         let called = within(deadline, |deadline| async move {
             let reply = client.heartbeat(self.timed(request, deadline)).await;
             match &reply {
@@ -229,13 +225,6 @@ impl Network {
         Ok(Box::pin(Replies { replies, sent, received: 0, _pump: pump }.into_stream()))
     }
 
-    /// Asks for whom the peer has voted, which changes nothing there; none where it does not say so in time.
-    pub(super) async fn voted(self, vote: Vote, patience: Duration) -> Option<Vote> {
-        let request = VoteRequest::new(vote, None);
-        let reply = self.vote_call(&request, patience, true).await;
-        reply.ok().map(|reply| reply.vote)
-    }
-
     async fn vote_call(
         &self,
         request: &VoteRequest<TypeConfig>,
@@ -258,7 +247,7 @@ fn client_over(line: Line) -> RaftClient<Line> {
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-type AppendItem = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendItem = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// The replies to a stream of appends. Dropping them stops the requests.
 struct Replies {
@@ -320,13 +309,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let result = self.heartbeat(&request, control_timeout(&option)).await?;
-        Ok(match result {
-            Ok(matched) => AppendEntriesResponse::PartialSuccess(matched),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+    ) -> AppendItem {
+        self.heartbeat(&request, control_timeout(&option)).await
     }
 
     fn stream_append<'s, S>(

@@ -7,16 +7,18 @@ use super::disk_identity::{self, Disks, OwnDisk};
 use super::eager_assign::AtOnce;
 use super::fast_failover::{Doubts, Succession};
 use super::log_storage::{LogBytes, LogStorage};
+use super::members::Changes;
 use super::network::NetworkFactory;
 use super::options::RaftOptions;
+use super::probe::Probe;
 use super::proposal_batcher::Confluence;
-use super::read_index::ReadIndex;
 use super::runtime::supervised;
 use super::scrub::Files;
 use super::service::RaftService;
 use super::snapshots::Shelf;
 use super::status::{self, Heard};
 use super::types::{Commands, Raft};
+use atelier_ports::log::Diagnosis;
 use atelier_ports::maintenance::Upkeep;
 use atelier_ports::tasks::{self, Failures};
 use atelier_ports::view::View;
@@ -26,11 +28,13 @@ use atelier_state::mutants::{self, Mutant};
 use atelier_state::{Command, LogIndex, NodeId, Reply, State, limits};
 use atelier_storage::{DiskId, Identity, IdentityError, LoadError, identity};
 use futures_util::future::BoxFuture;
+use openraft::ReadPolicy;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
+use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
@@ -53,13 +57,13 @@ pub(super) struct Inner {
     pub(super) heard: Heard,
     pub(super) moves: Moves,
     doubts: Doubts,
-    read_index: ReadIndex,
+    slow_voter: watch::Sender<Option<(NodeId, Duration)>>,
+    pub(super) founding_delay: watch::Sender<Option<String>>,
     view: watch::Receiver<View>,
     marks: Marks,
     // Whom this node would give work to while it leads.
     trusted: watch::Sender<BTreeSet<NodeId>>,
-    // One at a time, so that no newcomer takes two places.
-    pub(super) replacing: tokio::sync::Mutex<()>,
+    pub(super) changes: Changes,
     // Ended at the end. The log's thread ends when openraft has dropped its handles.
     home: Mutex<Home>,
     log_thread: Mutex<Option<JoinHandle<()>>>,
@@ -113,13 +117,16 @@ impl RaftNode {
         let (marks, files) = (machine.marks(), loaded.files);
         let (log_bytes, log_thread) = (loaded.log.bytes(), loaded.log_thread);
         let (disks, heard, addresses): (Disks, Heard, Arc<Addresses>) = Default::default();
-        let network = || {
-            let (cluster, disks) = (options.cluster.clone(), disks.clone());
-            NetworkFactory::new(cluster, dial.clone(), disks, heard.clone(), addresses.clone())
-        };
-        let (network, asking) = (network(), network());
+        let cluster = options.cluster.clone();
+        let network = NetworkFactory::new(
+            cluster,
+            dial.clone(),
+            disks.clone(),
+            heard.clone(),
+            addresses.clone(),
+        );
         let node = options.node.0;
-        let disk = OwnDisk::new(node, loaded.disk, store);
+        let disk = OwnDisk::new(node, loaded.disk, fresh, store);
         let starting =
             home.spawn(async move { Raft::new(node, config, network, loaded.log, machine).await });
         let raft = starting.await.map_err(|error| raft_error(&error))?;
@@ -128,22 +135,13 @@ impl RaftNode {
         let status = spawn_status(&home, &raft, &options, watched);
         addresses.status.get_or_init(|| status.clone());
         tracing::info!(node, cluster = options.cluster, address = options.address, "raft started");
-        let doubts = Doubts::default();
-        let succession = Succession {
-            raft: raft.clone(),
-            options: options.clone(),
-            dial: dial.clone(),
-            status: status.clone(),
-            view: view.clone().into(),
-            doubts: doubts.clone(),
-        };
-        home.spawn(succession.watch());
-        home.spawn(super::heartbeats::send(raft.clone(), options.heartbeat_ms));
         let trusted = watch::Sender::default();
         let at_once = AtOnce::new(view.clone().into(), trusted.subscribe());
         let inner = Inner {
             confluence: Confluence::start(&home, raft.clone(), at_once),
-            read_index: ReadIndex::new(raft.clone(), asking),
+            changes: Changes::new(raft.clone()),
+            slow_voter: watch::Sender::default(),
+            founding_delay: watch::Sender::default(),
             moves: Moves::new(raft.clone(), options.clone(), dial.clone(), addresses),
             raft,
             options,
@@ -153,14 +151,14 @@ impl RaftNode {
             disks,
             files,
             heard,
-            doubts,
+            doubts: Doubts::default(),
             view,
             marks,
             trusted,
-            replacing: tokio::sync::Mutex::default(),
             home: Mutex::new(home),
             log_thread: Mutex::new(log_thread),
         };
+        inner.spawn_loops();
         Ok(RaftNode { inner: Arc::new(inner) })
     }
 
@@ -238,6 +236,35 @@ impl RaftNode {
     }
 }
 
+impl Inner {
+    /// Starts the tasks that run beside openraft.
+    fn spawn_loops(&self) {
+        let Inner { raft, options, dial, status, .. } = self;
+        let succession = Succession {
+            raft: raft.clone(),
+            options: options.clone(),
+            dial: dial.clone(),
+            status: status.clone(),
+            view: self.view.clone().into(),
+            doubts: self.doubts.clone(),
+        };
+        let probe = Probe {
+            raft: raft.clone(),
+            options: options.clone(),
+            dial: dial.clone(),
+            disk: self.disk.clone(),
+            status: status.clone(),
+            slow_voter: self.slow_voter.clone(),
+        };
+
+        let home = lock(&self.home);
+        home.spawn(succession.watch());
+        home.spawn(super::heartbeats::send(raft.clone(), options.clone(), self.heard.clone()));
+        home.spawn(self.changes.clone().finish_interrupted());
+        home.spawn(probe.run());
+    }
+}
+
 impl Log for RaftNode {
     fn propose(&self, commands: Vec<Command>) -> BoxFuture<'_, Result<Proposed, ProposeError>> {
         Box::pin(self.propose_entry(commands))
@@ -256,9 +283,23 @@ impl Log for RaftNode {
             if mutants::is(Mutant::StaleReadOfDeposedLeader) {
                 return Ok(self.view_handle().applied());
             }
-            // The status would not do: it is as old as a heartbeat, and older where the process stood still.
-            self.inner.read_index.get().await
+            // The others may have ended this leader's lease early (`fast_failover`), so it asks them.
+            let policy = match mutants::is(Mutant::LeaseBelieved) {
+                true => ReadPolicy::LeaseRead,
+                false => ReadPolicy::ReadIndex,
+            };
+            let confirmed = self.inner.raft.get_read_log_id(policy).await;
+            confirmed.map(|(id, _)| LogIndex(id.index())).map_err(|error| error.to_string())
         })
+    }
+
+    fn diagnosis(&self) -> Diagnosis {
+        let mut diagnosis = Diagnosis::default();
+        diagnosis.lasting_joint = self.inner.changes.lasting_joint();
+        diagnosis.clone = self.inner.disk.recent_clone();
+        diagnosis.slow_voter = *self.inner.slow_voter.borrow();
+        diagnosis.founding_delay = self.inner.founding_delay.borrow().clone();
+        diagnosis
     }
 
     fn trust(&self, workers: &BTreeSet<NodeId>) {

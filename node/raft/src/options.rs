@@ -1,6 +1,7 @@
 //! The options of a Raft node.
 
 use atelier_state::NodeId;
+use atelier_state::mutants::FeatureBug;
 use std::num::NonZero;
 
 /// How a Raft node runs. All nodes of a cluster should have the same timing.
@@ -69,10 +70,6 @@ impl RaftOptions {
         if self.snapshot_entries == 0 || self.heartbeat_ms == 0 {
             return Err("snapshot_entries and heartbeat_ms must be above 0".to_owned());
         }
-        // openraft checks its timers at ticks of 13/64 of its heartbeat interval, which is our timeout
-        // (see `heartbeats`). The shortest election timeout makes up for the longer tick, so that an
-        // election starts no later on average.
-        let tick_added_ms = (self.heartbeat_timeout_ms() - self.heartbeat_ms) * 13 / 64;
         if self.election_ms_min >= self.election_ms_max {
             return Err("election_ms_max must be above election_ms_min".to_owned());
         }
@@ -81,9 +78,13 @@ impl RaftOptions {
             heartbeat_interval: self.heartbeat_timeout_ms(),
             enable_heartbeat: false,
             heartbeat_min_interval: Some(0),
-            election_timeout_min: self.election_ms_min - tick_added_ms,
+            election_timeout_min: self.election_ms_min,
             election_timeout_max: self.election_ms_max,
             enable_pre_vote: Some(true),
+            // A leader without a quorum falls silent for long enough that the others elect another:
+            // for their lease, and one election timeout.
+            quorum_loss_probe_interval: (!FeatureBug::LeaderWithoutQuorumStays.is_on())
+                .then_some(2 * self.election_ms_max),
             // Followers get an entry while the leader's own disk still writes it; it counts when both have it.
             broadcast_submitted_on_append: Some(true),
             // A leader that restarts would lead with a state machine that is behind what it had answered.
@@ -100,10 +101,10 @@ impl RaftOptions {
             replication_lag_threshold: self.snapshot_entries * 2 + self.entries_kept,
             purge_batch_size: (self.entries_kept / 4).clamp(1, 256),
             api_channel_size: Some(4096),
-            api_batch_capacity: 1024,
+            api_batch_capacity: Some(1024),
             notification_channel_size: Some(65536),
             state_machine_channel_size: Some(1024),
-            backoff: "200ms".to_owned(),
+            backoff: Some("200ms".to_owned()),
             ..openraft::Config::default()
         }
         .validate()

@@ -5,7 +5,7 @@
 
 use super::addresses::Moves;
 use super::codec::{self, DecodeError, SnapshotHead};
-use super::disk_identity::OwnDisk;
+use super::disk_identity::{OwnDisk, address_of};
 use super::fast_failover::Doubts;
 use super::network::MESSAGE_BYTES_MAX;
 use super::snapshots::{Received, SnapshotData};
@@ -18,7 +18,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tonic::metadata::MetadataMap;
@@ -106,7 +106,13 @@ impl raft_server::Raft for RaftService {
     ) -> Result<Response<pb::VoteReply>, Status> {
         let (metadata, _, request) = request.into_parts();
         self.check(&metadata, &request.cluster, request.to)?;
-        let request = codec::vote_request_from_proto(request).map_err(invalid)?;
+        let is_transfer = request.leadership_transfer;
+        let mut request = codec::vote_request_from_proto(request).map_err(invalid)?;
+        if is_transfer {
+            // An older version does not name the leader that asked for the transfer.
+            let own = self.raft.metrics().borrow_watched().vote;
+            request.leadership_transfer_from.get_or_insert(own);
+        }
         let reply = self.raft.vote(request).await.map_err(stopped)?;
         Ok(Response::new(codec::vote_reply_to_proto(&reply)))
     }
@@ -118,6 +124,7 @@ impl raft_server::Raft for RaftService {
         let (metadata, _, request) = request.into_parts();
         self.check(&metadata, &request.cluster, request.to)?;
         let request = codec::vote_request_from_proto(request).map_err(invalid)?;
+        // An older leader confirms a read with a pre-vote that has its committed vote.
         if !request.vote.is_committed() {
             self.doubts.raise();
         }
@@ -156,27 +163,20 @@ impl raft_server::Raft for RaftService {
     ) -> Result<Response<pb::AppendReply>, Status> {
         let (metadata, _, request) = request.into_parts();
         self.check(&metadata, &request.cluster, request.to)?;
+        let lacks_quorum = request.lacks_quorum;
         let request = codec::append_request_from_proto(request).map_err(invalid)?;
-        let prev = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         let committed = request.leader_commit.map_or(0, |id| id.index());
-        let reply = self.raft.append_entries(request).await.map_err(stopped)?;
-        if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
+        let result = self.raft.append_entries(request).await.map_err(stopped)?;
+
+        // A leader that cannot commit is as good as none.
+        if !lacks_quorum && !matches!(result, Err(AppendError::HigherVote(_))) {
             self.heard.now(committed);
         }
-        let result = match reply {
-            AppendEntriesResponse::Success => Ok(last),
-            AppendEntriesResponse::PartialSuccess(matched) => Ok(matched),
-            AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
-            AppendEntriesResponse::Conflict => {
-                let prev =
-                    prev.ok_or_else(|| Status::internal("nothing conflicts with nothing"))?;
-                // openraft's leader names here what this node has acknowledged to it as being on its disk.
-                let held = self.raft.metrics().borrow_watched().last_log_index;
-                self.disk.went_back(prev.index(), held.unwrap_or(0));
-                Err(StreamAppendError::Conflict(prev))
-            }
-        };
+        if let Err(AppendError::Conflict { log_id, .. }) = &result {
+            // A heartbeat names the newest entry that this node has acknowledged as durable.
+            let held = self.raft.metrics().borrow_watched().last_log_index;
+            self.disk.went_back(log_id.index(), held.unwrap_or(0));
+        }
         Ok(Response::new(codec::append_reply_to_proto(&result)))
     }
 
@@ -201,6 +201,7 @@ impl raft_server::Raft for RaftService {
         &self,
         request: Request<pb::DiskRequest>,
     ) -> Result<Response<pb::DiskReply>, Status> {
+        let sender = request.remote_addr();
         let request = request.into_inner();
         self.check_cluster(&request.cluster)?;
         if request.moved_node != 0 {
@@ -209,10 +210,18 @@ impl raft_server::Raft for RaftService {
 
         check_node(self.disk.node, request.to)?;
         let blank = !self.raft.is_initialized().await.map_err(stopped)?;
+        let prober = request.prober.unwrap_or_default();
+        self.disk.note_prober(&prober, self.moves.own_address(), sender);
+
+        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
+        let member = membership.membership().get_node(&prober.node);
         Ok(Response::new(pb::DiskReply {
             disk: Bytes::copy_from_slice(self.disk.id.as_bytes()),
             blank,
             address: self.moves.own_address().to_owned(),
+            process: self.disk.process.clone(),
+            prober_address: member.map(|it| address_of(it).to_owned()).unwrap_or_default(),
+            membership_index: membership.log_id().map_or(0, |id| id.index()),
         }))
     }
 

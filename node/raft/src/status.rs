@@ -2,6 +2,7 @@
 
 use super::compaction::Compaction;
 use super::disk_identity::{self, OwnDisk};
+use super::invariants::ONLY_COPY;
 use super::log_storage::LogBytes;
 use super::options::RaftOptions;
 use super::types::{LogId, Membership, Raft, TypeConfig, Vote};
@@ -29,6 +30,8 @@ struct HeardOf {
     committed: u64,
     // Whose machines refused this node's last heartbeat, since it leads.
     refusing: BTreeSet<NodeId>,
+    // Whether this node leads, and has had no quorum for a whole lease.
+    lacks_quorum: bool,
 }
 
 impl Heard {
@@ -49,6 +52,14 @@ impl Heard {
         } else {
             refusing.insert(node)
         };
+    }
+
+    pub(super) fn set_lacks_quorum(&self, lacks_quorum: bool) {
+        self.lock().lacks_quorum = lacks_quorum;
+    }
+
+    pub(super) fn lacks_quorum(&self) -> bool {
+        self.lock().lacks_quorum
     }
 
     fn refusing(&self, leads: bool) -> BTreeSet<NodeId> {
@@ -156,6 +167,10 @@ pub(super) async fn publish(
         (told, told_at, is_behind) = (Some(sources), tokio::time::Instant::now(), false);
         let current = metrics.borrow_watched().clone();
         let mut next = status_of(&current, &options, &heard);
+        // openraft returns a storage error only as text.
+        if let Some(reason) = next.stopped.as_ref().filter(|it| it.contains(ONLY_COPY)) {
+            disk.retire(reason.clone());
+        }
         if let Some(unfit) = disk.unfit() {
             next.stopped = Some(unfit.clone());
         }
@@ -203,14 +218,14 @@ fn tell(before: &RaftStatus, now: &RaftStatus) {
 }
 
 /// Whether an entry of the present leadership was applied.
-fn is_current(metrics: &RaftMetrics<TypeConfig>) -> bool {
+pub(super) fn is_current(metrics: &RaftMetrics<TypeConfig>) -> bool {
     let leader = metrics.vote.leader_id();
     metrics.last_applied.is_some_and(|id| id.committed_leader_id() == leader)
 }
 
 /// Whether a quorum answered the leader within the longest election timeout. A leader without other voters asks nobody,
 /// and needs nobody.
-fn is_acked(metrics: &RaftMetrics<TypeConfig>, options: &RaftOptions) -> bool {
+pub(super) fn is_acked(metrics: &RaftMetrics<TypeConfig>, options: &RaftOptions) -> bool {
     let alone = metrics.membership_config.membership().voter_ids().eq([options.node.0]);
     alone || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() <= lease(options))
 }
@@ -263,7 +278,7 @@ pub(super) fn status_of(
         applied,
         snapshot,
         voters: nodes(&mut membership.voter_ids()),
-        learners: nodes(&mut membership.learner_ids()),
+        learners: nodes(&mut membership.non_write_voter_ids()),
         has_voted: has_voted(membership, options.node.0),
         addresses: membership
             .nodes()

@@ -73,8 +73,9 @@ impl State {
         judged.and_then(|()| self.execute(index, command)).unwrap_or_else(Reply::Refused)
     }
 
-    fn execute(&mut self, index: LogIndex, command: &Command) -> Result<Reply, Refusal> {
+    pub(crate) fn execute(&mut self, index: LogIndex, command: &Command) -> Result<Reply, Refusal> {
         match command {
+            Command::Identified(id, command) => self.apply_once(index, *id, command),
             Command::Submit(submit) => self.submit(index, submit),
             Command::WithWebhook(target, it) => self.submit_with_webhook(index, None, target, it),
             Command::SetDelivery(set) => self.set_delivery(index, *set),

@@ -11,6 +11,7 @@ mod lists;
 mod queues;
 mod records;
 mod registry;
+mod requests;
 mod resilience;
 mod stars;
 mod step;
@@ -103,6 +104,7 @@ pub(crate) fn check_records(state: &State) -> Result<(), Violation> {
     webhooks::check(state)?;
     registry::check(state)?;
     resilience::check(state)?;
+    requests::check(state)?;
     check_sequences(state)?;
     check_index_sizes(state)?;
     queues::check(state)

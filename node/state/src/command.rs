@@ -15,6 +15,7 @@ use crate::pools::PoolChange;
 use crate::regions::RegionsChange;
 use crate::registry::{RegistryChange, Rollout};
 use crate::reply::LogIndex;
+use crate::requests::RequestId;
 use crate::roster::NodeId;
 use crate::settings::{self, SettingChange};
 use crate::state::State;
@@ -113,6 +114,9 @@ pub enum Command {
     /// Ends a lease without using up an attempt, for a cause that the job can wait out. Needs feature
     /// level 26.
     Defer(Fail, Cause),
+    /// Applies another command once, however often it is sent. It is the outermost command, and needs
+    /// feature level 27.
+    Identified(RequestId, Box<Command>),
 }
 
 /// Its match is exhaustive, so a new command is added here, and the property tests then demand a
@@ -138,7 +142,7 @@ kinds! {
     Expire ForgetKeys SetSettings SetNode RaiseFeatures Mark NoteAct ChangeRegistry ChangeRegions
     ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf Decline ChangeFleet Metered
     Charge EndAttempt TooLarge SetArchiveOf Delete ChangePools OfferSlot WithWebhook SetDelivery
-    Defer
+    Defer Identified
 }
 
 /// Accepts a job.
@@ -458,10 +462,11 @@ impl Command {
         }
     }
 
-    /// Returns the command without its caller, its consumption or its webhook.
+    /// Returns the command without its id, its caller, its consumption or its webhook.
     pub fn action(&self) -> &Command {
         match self {
-            Command::OnBehalfOf(_, command)
+            Command::Identified(_, command)
+            | Command::OnBehalfOf(_, command)
             | Command::Metered(_, command)
             | Command::WithWebhook(_, command) => command.action(),
             command => command,
@@ -473,6 +478,7 @@ impl Command {
     pub fn features(&self) -> u32 {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
+            Command::Identified(_, command) => command.features().max(features::RECORDED_FACTS),
             Command::OnBehalfOf(Caller::Worker(_), command) => {
                 command.features().max(features::WORKER_CLIENTS)
             }

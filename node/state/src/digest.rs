@@ -11,6 +11,7 @@ mod fleet;
 mod pools;
 mod regions;
 mod registry;
+mod requests;
 mod resilience;
 
 use crate::command::{Submit, TenantKey};
@@ -115,6 +116,9 @@ impl State {
         }
         if level >= features::RESILIENCE {
             encoder.resilience(self);
+        }
+        if level >= features::RECORDED_FACTS {
+            encoder.list(self.requests.iter(), |out, (id, reply)| out.request(*id, reply));
         }
         Digest(*encoder.hasher.finalize().as_bytes())
     }

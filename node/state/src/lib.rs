@@ -59,6 +59,7 @@ pub mod queues;
 pub mod regions;
 pub mod registry;
 pub mod reply;
+pub mod requests;
 pub mod roster;
 pub mod routing;
 pub mod setbacks;

@@ -15,7 +15,8 @@ use crate::pools::Pool;
 use crate::queues::{FairQueue, QueueRecord};
 use crate::regions::Regions;
 use crate::registry::Registry;
-use crate::reply::LogIndex;
+use crate::reply::{LogIndex, Reply};
+use crate::requests::RequestId;
 use crate::roster::{Node, NodeId};
 use crate::setbacks::Setbacks;
 use crate::settings::{self, SettingChange, SettingValue, Settings, SettingsRecord};
@@ -96,6 +97,8 @@ pub struct Snapshot {
     pub setbacks: BTreeMap<JobId, Setbacks>,
     /// By tenant. Empty below feature level 26.
     pub file_names: BTreeMap<Arc<str>, FileNames>,
+    /// The replies to the newest identified commands. Empty below feature level 27.
+    pub requests: BTreeMap<RequestId, Reply>,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -165,6 +168,7 @@ impl State {
             declined: self.declined.clone().into_iter().collect(),
             setbacks: self.setbacks.clone().into_iter().collect(),
             file_names: self.file_names.clone().into_iter().collect(),
+            requests: self.requests.clone().into_iter().collect(),
             reference_models: self.reference_models.clone().into_iter().collect(),
         }
     }
@@ -203,6 +207,7 @@ impl State {
             declined: snapshot.declined.into_iter().collect(),
             setbacks: snapshot.setbacks.into_iter().collect(),
             file_names: snapshot.file_names.into_iter().collect(),
+            requests: snapshot.requests.into_iter().collect(),
             reference_models: snapshot.reference_models.into_iter().collect(),
             nodes: snapshot.nodes.into_iter().collect(),
             ..State::default()

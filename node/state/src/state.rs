@@ -23,7 +23,8 @@ use crate::pools::Pool;
 use crate::queues::FairQueue;
 use crate::regions::Regions;
 use crate::registry::Registry;
-use crate::reply::LogIndex;
+use crate::reply::{LogIndex, Reply};
+use crate::requests::RequestId;
 use crate::roster::{Node, NodeId};
 use crate::setbacks::Setbacks;
 use crate::settings::{Settings, SettingsRecord};
@@ -55,6 +56,8 @@ pub struct State {
     // Those of jobs that are remembered are derived.
     pub(crate) keys: Keys,
     pub(crate) settings: Settings,
+    // The replies to the newest identified commands.
+    pub(crate) requests: OrdMap<RequestId, Reply>,
     pub(crate) marked: LogIndex,
     pub(crate) trail: Vector<Arc<TrailRecord>>,
     pub(crate) registry: Arc<Registry>,

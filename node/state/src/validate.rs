@@ -107,6 +107,11 @@ pub(crate) fn check_at(command: &Command, level: u32) -> Result<(), Refusal> {
         }
         Command::OnBehalfOf(_, command) => match **command {
             Command::OnBehalfOf(..) => Err(invalid("caller", "one", "several")),
+            Command::Identified(..) => Err(invalid("request id", "outermost", "nested")),
+            _ => check_at(command, level),
+        },
+        Command::Identified(_, command) => match **command {
+            Command::Identified(..) => Err(invalid("request id", "one", "several")),
             _ => check_at(command, level),
         },
     }

@@ -113,6 +113,7 @@ pub fn stored_in(store: &dyn Store, tree: Tree) -> Result<Option<Identity>, Iden
 pub fn mark_untried(batch: &mut Batch, identity: &Identity, lost: &[String]) {
     mark(batch, identity);
     batch.remove(SUCCESSOR_KEY);
+    batch.remove(UNFIT_KEY);
     batch.set(UNTRIED_KEY, frame::seal(UNTRIED_KEY, lost.join("\n").as_bytes()));
 }
 

@@ -110,7 +110,9 @@ impl ActKind {
     pub(super) fn machines(&self) -> Vec<u64> {
         use ActKind::*;
         match *self {
-            Replace { leaves, comes } => vec![leaves, comes],
+            Replace { leaves, comes } | Run { task: Task::ReplaceOnce { leaves, comes } } => {
+                vec![leaves, comes]
+            }
             Transfer { to: machine }
             | Add { comes: machine }
             | Join { comes: machine }
@@ -119,7 +121,7 @@ impl ActKind {
             | Promote { peer: machine }
             | Drain { peer: machine, .. }
             | Upgrade { peer: machine } => vec![machine],
-            Run { task: Task::BackUp { peer, .. } } => vec![peer],
+            Run { task: Task::BackUp { peer, .. } | Task::ChangeVote { peer, .. } } => vec![peer],
             Enable { .. } | Run { .. } => Vec::new(),
             Snapshot | AddModel { .. } | StartRollout { .. } | PromoteRollout | RollBack => {
                 Vec::new()

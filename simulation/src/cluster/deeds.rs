@@ -271,7 +271,8 @@ impl Doer {
         let Some(expected) = self.read_settings().await else { return };
         let name = format!("{REGISTER_PREFIX}{register}");
         let change = SettingChange { key: name.clone(), value: Some(SettingValue::Number(value)) };
-        let author = Author { who: format!("session {}", self.session), ..Author::default() };
+        // Callers that share an API key have one name.
+        let author = Author { who: "deploy".to_owned(), ..Author::default() };
         let changes = [change];
         let asked = self.client.set_settings(Some(expected), &changes, &author);
         let call = Call::Set { expected, name, value };

@@ -18,6 +18,8 @@ const SPARES: u64 = 2;
 const SEEDS_FOR_COPIES: [u64; 3] = [17, 18, 19];
 /// Of every 20 seeds, those that get [`Plan::with_backlogs`].
 const SEEDS_FOR_BACKLOGS: [u64; 3] = [14, 15, 16];
+/// Of every 20 seeds, those that get [`Plan::for_consensus`].
+const SEEDS_FOR_CONSENSUS: [u64; 2] = [12, 13];
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 impl Plan {
@@ -25,6 +27,9 @@ impl Plan {
     pub fn of(seed: u64) -> Plan {
         if SEEDS_FOR_COPIES.contains(&(seed % 20)) {
             return Plan::for_copies(seed);
+        }
+        if SEEDS_FOR_CONSENSUS.contains(&(seed % 20)) {
+            return draw(seed, LONG_MS).without_versions().for_consensus();
         }
         if SEEDS_FOR_BACKLOGS.contains(&(seed % 20)) {
             let plan = sites::draw(&mut Rng::of(seed, "cluster sites"), draw(seed, LONG_MS));

@@ -48,6 +48,8 @@ struct Looking {
     refusals: BTreeMap<u64, String>,
     /// Every set of voters that reached a disk. A joint membership has two.
     voter_sets: BTreeSet<BTreeSet<u64>>,
+    /// The sets of voters in the last membership that reached each machine's disk.
+    memberships: BTreeMap<u64, Vec<BTreeSet<u64>>>,
     glances: Vec<Glance>,
     broken: Option<(&'static str, String)>,
 }
@@ -133,8 +135,12 @@ impl Onlooker {
                 Tree::State => Vec::new(),
             };
             for change in &changes {
-                if let Change::Entry(entry) = change {
-                    onlooker.looking().voter_sets.extend(entry.members.iter().flatten().cloned());
+                if let Change::Entry(entry) = change
+                    && let Some(members) = &entry.members
+                {
+                    let mut looking = onlooker.looking();
+                    looking.voter_sets.extend(members.iter().cloned());
+                    looking.memberships.insert(machine, members.clone());
                 }
             }
             if !changes.is_empty() {
@@ -295,6 +301,17 @@ impl Onlooker {
     /// Returns every set of voters that reached a disk, committed or not.
     pub(super) fn voter_sets(&self) -> BTreeSet<BTreeSet<u64>> {
         self.looking().voter_sets.clone()
+    }
+
+    /// Returns a machine's set of voters, or both sets of a joint configuration.
+    pub(super) fn membership(&self, machine: u64, status: &RaftStatus) -> Vec<BTreeSet<u64>> {
+        // A membership that came with a snapshot was in no entry here, and shows only in the status.
+        let voters: BTreeSet<u64> = status.voters.iter().map(|voter| voter.0).collect();
+        let written = self.looking().memberships.get(&machine).cloned();
+        let is_current = |sets: &Vec<BTreeSet<u64>>| {
+            sets.iter().flatten().copied().collect::<BTreeSet<_>>() == voters
+        };
+        written.filter(is_current).unwrap_or_else(|| vec![voters.clone()])
     }
 
     /// The committed entries up to an index.

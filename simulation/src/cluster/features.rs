@@ -34,6 +34,8 @@ pub enum Feature {
     Pool,
     /// Disks for images can fill, and the catalogs of a pool's servers differ at each reading.
     Backlogs,
+    /// A write is always proposed, and a healthy majority must commit it during every fault.
+    Progress,
 }
 
 /// An API key.
@@ -107,6 +109,22 @@ pub enum Task {
         /// Whether it has the second tenant beside the first.
         both: bool,
     },
+    /// Asks once to promote or demote a peer, and may give up midway.
+    ChangeVote {
+        /// Which.
+        peer: u64,
+        /// Whether it is to vote.
+        votes: bool,
+        /// When the operator gives up.
+        timeout_ms: u64,
+    },
+    /// Asks once to replace a peer with a spare that has joined, and gives up when the swap begins.
+    ReplaceOnce {
+        /// The peer.
+        leaves: u64,
+        /// The spare.
+        comes: u64,
+    },
 }
 
 /// A job with options, and what its client does with the result.
@@ -171,6 +189,8 @@ impl Task {
             Task::AdmitDishonestWorker(_) => "admit a dishonest worker",
             Task::EraseTenant => "erase a tenant",
             Task::ListTenants { .. } => "list a pool's tenants",
+            Task::ChangeVote { .. } => "change a vote",
+            Task::ReplaceOnce { .. } => "replace once",
         }
     }
 }

@@ -113,6 +113,18 @@ impl Replay {
         for command in &entry.commands {
             let before = self.state.clone();
             let reply = self.state.apply(index, command);
+            let command = match command {
+                Command::Identified(id, inner) => {
+                    let step = audit::check_step(&before, command, &reply, &self.state);
+                    step.map_err(|violation| ("audit", violation.to_string()))?;
+                    if before.reply_to(*id).is_some() {
+                        self.served.count("a resent command is recognised", true);
+                        continue;
+                    }
+                    &**inner
+                }
+                _ => command,
+            };
             match (command.action(), &reply) {
                 (Command::Submit(submit), Reply::Submitted { duplicate: false, .. }) => {
                     self.jobs.entry(submit.parameters.clone()).or_insert(submit.job);

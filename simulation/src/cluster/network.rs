@@ -65,6 +65,8 @@ struct Links {
     cuts: BTreeMap<(String, String, Cut), u64>,
     /// Milliseconds that every frame takes longer, at most.
     slow_ms: u64,
+    /// How much longer a frame between an address and another node takes.
+    slow_lines: BTreeMap<String, Duration>,
     /// How long a piece of a model file takes from node to node.
     transfer: Duration,
     bandwidth: Bandwidth,
@@ -151,6 +153,7 @@ impl Network {
             hosts: BTreeMap::new(),
             cuts: BTreeMap::new(),
             slow_ms: 0,
+            slow_lines: BTreeMap::new(),
             transfer: Duration::ZERO,
             bandwidth: Bandwidth::default(),
             sites: Default::default(),
@@ -209,6 +212,11 @@ impl Network {
     /// Makes every frame take up to so much longer.
     pub(crate) fn slow(&self, by_ms: u64) {
         self.links().slow_ms = by_ms;
+    }
+
+    /// Makes every round trip between one node and the others take so much longer.
+    pub(crate) fn slow_line(&self, address: String, by_ms: u64) {
+        self.links().slow_lines.insert(address, Duration::from_millis(by_ms / 2));
     }
 
     /// Makes each piece of a model file take so long, as if the file were large.
@@ -296,7 +304,7 @@ impl Network {
         let at = {
             let mut links = self.links();
             links.note(format_args!("{to} {from} {}", sent.bytes()));
-            Instant::now() + links.delay() + links.distance(from, to)
+            Instant::now() + links.delay() + links.distance(to, from)
         };
         let body = self.carried((to, from), sent, at, |carrying| drop(group.spawn(carrying)));
         sleep_until(at).await;
@@ -338,9 +346,9 @@ impl Network {
         let first = stream::iter(first);
         let Some(rest) = rest else { return Body::new(StreamBody::new(first)) };
         let (parts, carried) = mpsc::unbounded_channel();
-        let distance = self.links().distance(from, to);
-        spawn(Box::pin(self.clone().carry(rest, (at, distance), parts)));
-        let rest = self.clone().arriving((from.to_owned(), to.to_owned()), carried);
+        let link = (from.to_owned(), to.to_owned());
+        spawn(Box::pin(self.clone().carry(rest, (at, link.clone()), parts)));
+        let rest = self.clone().arriving(link, carried);
         Body::new(StreamBody::new(first.chain(rest)))
     }
 
@@ -348,7 +356,7 @@ impl Network {
     async fn carry(
         self,
         mut body: Body,
-        (mut last, distance): (Instant, Duration),
+        (mut last, (from, to)): (Instant, (String, String)),
         parts: mpsc::UnboundedSender<Part>,
     ) {
         let mut sent = Instant::now();
@@ -360,7 +368,8 @@ impl Network {
             };
             if Instant::now() > sent {
                 sent = Instant::now();
-                last = last.max(sent + distance + self.links().delay());
+                let mut links = self.links();
+                last = last.max(sent + links.distance(&from, &to) + links.delay());
             }
             let (part, is_last) = match frame {
                 Some(Ok(frame)) => (Part::Frame(last, frame), false),
@@ -450,7 +459,10 @@ impl Links {
     fn distance(&self, from: &str, to: &str) -> Duration {
         let (sites, latency) = &self.sites;
         let is_far = sites.get(from).zip(sites.get(to)).is_some_and(|(from, to)| from != to);
-        if is_far { *latency } else { Duration::ZERO }
+        let is_of_nodes = from != to && [from, to].iter().all(|end| self.hosts.contains_key(*end));
+        let lines = [from, to].into_iter().filter_map(|end| self.slow_lines.get(end));
+        let slow = if is_of_nodes { lines.sum() } else { Duration::ZERO };
+        slow + if is_far { *latency } else { Duration::ZERO }
     }
 
     fn delay(&mut self) -> Duration {

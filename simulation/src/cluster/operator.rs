@@ -6,6 +6,7 @@
 
 use super::chronicle::{Chronicle, Event};
 use super::clients::{self, Reach};
+use super::features::Task;
 use super::fleet::TTL_DEFAULT_S;
 use super::hardware::worker_host;
 use super::host::Host;
@@ -30,7 +31,7 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// What the trail of the cluster says of an act; and two voters are meant.
-const HOW: MemberChange<'_> =
+pub(super) const HOW: MemberChange<'_> =
     MemberChange { why: "it is simulated", force: false, accept_two_voters: true };
 
 /// How far the operator has come.
@@ -97,7 +98,12 @@ pub(crate) fn play(
     let client = clients::operator(reach, plan.shape.seed, &Vec::from_iter(1..=peers));
     let tools = Tools { reach: reach.clone(), client, peers, hosts: hosts.to_vec() };
     let (desk, chronicle, acts) = (desk.clone(), chronicle.clone(), plan.acts.clone());
-    let first = plan.shape.permanent().map(|it| (it, it <= plan.shape.peers)).collect();
+    let may_leave = |machine| {
+        plan.tasks()
+            .any(|(_, it)| matches!(it, Task::ReplaceOnce { leaves, .. } if leaves == machine))
+    };
+    let certain = plan.shape.permanent().filter(|it| !may_leave(*it));
+    let first = certain.map(|it| (it, it <= plan.shape.peers)).collect();
     desk.change(|progress| progress.belongs = first);
     if let Some(Sites { failback_s, vote_move_s }) = plan.shape.sites {
         desk.change(|progress| progress.belongs.extend([(LEARNER, true)]));

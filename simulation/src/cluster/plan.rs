@@ -208,7 +208,10 @@ impl Plan {
             if let FaultKind::Resets { percent } = fault.kind {
                 within("the percent of a fault", percent, 0, 100)?;
             }
-            if let FaultKind::SlowLinks { by_ms } | FaultKind::SlowDisk { by_ms, .. } = fault.kind {
+            if let FaultKind::SlowLinks { by_ms }
+            | FaultKind::SlowLine { by_ms, .. }
+            | FaultKind::SlowDisk { by_ms, .. } = fault.kind
+            {
                 within("the by_ms of a fault", by_ms, 0, TIME_MS_MAX)?;
             }
             if let FaultKind::Skew { by_ms, .. } = fault.kind {
@@ -431,6 +434,26 @@ pub enum FaultKind {
         /// Whose.
         peer: u64,
     },
+    /// Every round trip between one peer and the others takes longer, as under a large upload.
+    SlowLine {
+        /// Whose.
+        peer: u64,
+        /// How much.
+        by_ms: u64,
+    },
+    /// Two peers do not reach each other, but both reach the rest.
+    Unlink {
+        /// One of them.
+        first: u64,
+        /// The other.
+        second: u64,
+    },
+    /// A copy of a peer's disk runs on another machine. It needs a time without other faults, since
+    /// only a running original exposes it.
+    Clone {
+        /// Whose.
+        peer: u64,
+    },
 }
 
 impl FaultKind {
@@ -439,10 +462,13 @@ impl FaultKind {
         match *self {
             FaultKind::Outage { site, .. } => site.machines().to_vec(),
             FaultKind::OneWay { from: one, to: other }
+            | FaultKind::Unlink { first: one, second: other }
             | FaultKind::Split { first: one, second: other } => vec![one, other],
             FaultKind::Isolate { peer }
             | FaultKind::Refuse { peer }
             | FaultKind::DamagedFiles { peer }
+            | FaultKind::SlowLine { peer, .. }
+            | FaultKind::Clone { peer }
             | FaultKind::Bridge { peer } => vec![peer],
             _ => self.peer().into_iter().collect(),
         }
@@ -461,6 +487,8 @@ impl FaultKind {
             Skew { peer, .. } => Some(("clock", peer)),
             FullStore { peer } => Some(("images", peer)),
             SlowLinks { .. } => Some(("latency", 0)),
+            SlowLine { peer, .. } => Some(("latency", peer)),
+            Clone { .. } => Some(("clone", 0)),
             Resets { .. } => Some(("calls", 0)),
             CheckpointLoss => Some(("checkpoints", 0)),
             Bucket { .. } => Some(("bucket", 0)),
@@ -476,6 +504,7 @@ impl FaultKind {
             | OneWay { .. }
             | Bridge { .. }
             | Damage { .. }
+            | Unlink { .. }
             | Outage { .. }
             | OldDisk { .. } => None,
         }
@@ -516,6 +545,9 @@ impl FaultKind {
             | Bucket { .. }
             | LostImage
             | DamagedFiles { .. }
+            | SlowLine { .. }
+            | Unlink { .. }
+            | Clone { .. }
             | CheckpointLoss => None,
         }
     }
@@ -550,6 +582,9 @@ impl FaultKind {
             FaultKind::Bucket { how } => how.name(),
             FaultKind::LostImage => "lost image",
             FaultKind::DamagedFiles { .. } => "damaged model files",
+            FaultKind::SlowLine { .. } => "slow line",
+            FaultKind::Unlink { .. } => "lost link",
+            FaultKind::Clone { .. } => "cloned disk",
         }
     }
 }

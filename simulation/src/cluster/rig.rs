@@ -24,8 +24,8 @@ use super::sites::Site;
 use super::versions::{self, Defect};
 use super::{Plant, Run, Since};
 use super::{
-    backups, deeds, erasure, greedy, intruder, neighbours, orders, pools, regeneration, results,
-    success, survival, tasks, webhooks,
+    backups, clones, deeds, erasure, greedy, intruder, neighbours, orders, pools, progress,
+    regeneration, results, success, survival, tasks, webhooks,
 };
 use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
@@ -186,6 +186,7 @@ impl Rig {
         deeds::play(plan, caller, &serving, (&self.told, &self.diary), *origin);
         operator::play(plan, caller, hosts, (&self.desk, &self.chronicle), *origin);
         tasks::play(&self.context);
+        progress::watch(&self.context);
         orders::play(&self.context);
         greedy::set_limit(&self.context);
         for fault in plan.faults.clone() {
@@ -298,6 +299,7 @@ async fn befall(fault: Fault, context: Arc<Context>) {
         }
         FaultKind::LostImage => results::lose_image(&context).await,
         FaultKind::DamagedFiles { peer } => damage_files(&context, peer),
+        FaultKind::Clone { peer } => clones::run(&context, peer, until).await,
         FaultKind::Stop { peer } => fleet::stop(&context, peer, until).await,
         FaultKind::Detach { peer, refused } => fleet::detach(&context, peer, refused, until).await,
         kind => inject(kind, &context, until).await,
@@ -384,6 +386,11 @@ async fn befall_network(kind: FaultKind, peers: u64, until: Instant, network: &N
             sleep_until(until).await;
             network.slow(0);
         }
+        FaultKind::SlowLine { peer, by_ms } => {
+            network.slow_line(address(peer), by_ms);
+            sleep_until(until).await;
+            network.slow_line(address(peer), 0);
+        }
         FaultKind::Resets { percent } => {
             network.reset(percent);
             sleep_until(until).await;
@@ -422,6 +429,9 @@ pub(crate) fn links(kind: FaultKind, peers: u64) -> Vec<(u64, u64)> {
                 [first, second].contains(from) != [first, second].contains(to)
             }
             FaultKind::OneWay { from: silent, to: deaf } => (*from, *to) == (silent, deaf),
+            FaultKind::Unlink { first, second } => {
+                [(first, second), (second, first)].contains(&(*from, *to))
+            }
             FaultKind::Bridge { peer } => *from != peer && *to != peer,
             _ => false,
         })

@@ -6,10 +6,14 @@ use super::context::{Context, persist, retry};
 use super::features::{Feature, Key, Task};
 use super::files::{CONTROLNET, controlnet, lora, lora_name};
 use super::fleet::{dishonest, keys};
+use super::operator::HOW;
 use super::rest::Machine;
 use super::sites::Site;
 use super::{erasure, intruder, pools, rollouts};
-use atelier_client::{AnonymousAccess, Author, Client, Error, KeyRole, MutePlan, NewKey};
+use atelier_client::{
+    AnonymousAccess, Author, Client, Error, KeyRole, MutePlan, NewKey, Replacement,
+};
+use atelier_ports::Log;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::control_nets_client::ControlNetsClient;
 use atelier_proto::client::v1::models_client::ModelsClient;
@@ -101,6 +105,16 @@ impl Operator {
                 Some(true)
             }
             Task::EraseTenant => erasure::run(context, client).await.map(|()| true),
+            Task::ChangeVote { peer, votes, timeout_ms } => {
+                let change = async {
+                    match votes {
+                        true => client.promote_member(peer, HOW).await,
+                        false => client.demote_member(peer, HOW).await,
+                    }
+                };
+                decided(timeout(Duration::from_millis(timeout_ms), change).await.ok()?)
+            }
+            Task::ReplaceOnce { leaves, comes } => self.replace_once(leaves, comes).await,
             Task::ListTenants { both } => {
                 pools::list_tenants(context, both).await;
                 Some(true)
@@ -115,6 +129,16 @@ impl Operator {
     }
 
     /// Retries for as long as it takes: an upgrade may have to come first.
+    async fn replace_once(&self, leaves: u64, comes: u64) -> Option<bool> {
+        let mut status = self.context.host(comes).peer()?.raft().status();
+        let by = Replacement::Learner(status.borrow().node.0);
+        tokio::select! {
+            biased;
+            voting = status.wait_for(|it| it.voters.contains(&it.node)) => Some(voting.is_ok()),
+            replaced = self.client.replace_member(leaves, &by, HOW) => decided(replaced),
+        }
+    }
+
     async fn create_key(&self, key: Key) -> Option<bool> {
         let is_admin = matches!(key, Key::Root | Key::FormerAdmin);
         let new =

@@ -8,7 +8,9 @@ impl fmt::Display for FaultKind {
         let name = self.name();
         match *self {
             FaultKind::Isolate { peer } => write!(f, "{name} {peer}"),
-            FaultKind::Refuse { peer } | FaultKind::DamagedFiles { peer } => {
+            FaultKind::Refuse { peer }
+            | FaultKind::DamagedFiles { peer }
+            | FaultKind::Clone { peer } => {
                 write!(f, "{name} of {peer}")
             }
             FaultKind::Split { first, second } => {
@@ -18,7 +20,10 @@ impl fmt::Display for FaultKind {
             FaultKind::Bridge { peer } => write!(f, "{name}: only {peer} is heard by all"),
             FaultKind::SlowLinks { by_ms } => write!(f, "{name}, by up to {by_ms} ms"),
             FaultKind::Resets { percent } => write!(f, "{name}, {percent} in a hundred"),
-            FaultKind::SlowDisk { peer, by_ms } => write!(f, "{name} of {peer}, by {by_ms} ms"),
+            FaultKind::SlowDisk { peer, by_ms } | FaultKind::SlowLine { peer, by_ms } => {
+                write!(f, "{name} of {peer}, by {by_ms} ms")
+            }
+            FaultKind::Unlink { first, second } => write!(f, "{name} between {first} and {second}"),
             FaultKind::Skew { peer, by_ms } => write!(f, "{name} of {peer}, by {by_ms} ms"),
             FaultKind::Outage { site, .. } => write!(f, "{name} {}", site.name()),
             _ => match self.peer() {

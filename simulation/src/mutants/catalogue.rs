@@ -45,6 +45,18 @@ const fn feature(name: &'static str, bug: FeatureBug, models: &'static str) -> E
 /// The bugs where features meet. None has a stored plan: random seeds must find them.
 #[rustfmt::skip]
 const FEATURE_BUGS: &[Entry] = &[
+    feature("leader-without-quorum-stays", FeatureBug::LeaderWithoutQuorumStays,
+        "a leader that cannot commit keeps sending heartbeats, so nobody replaces it"),
+    feature("joint-left-unfinished", FeatureBug::JointLeftUnfinished,
+        "only a request finishes a joint configuration"),
+    feature("clone-stays", FeatureBug::CloneStays,
+        "a copy of a running node's disk goes on, and may vote"),
+    feature("checks-outside-lock", FeatureBug::ChecksOutsideLock,
+        "the quorum is checked before the lock of the membership is taken"),
+    feature("request-id-from-content", FeatureBug::RequestIdFromContent,
+        "equal changes of the settings in one millisecond count as one request"),
+    feature("resend-refused", FeatureBug::ResendRefused,
+        "the refusal of a command's second copy is reported, although the first was applied"),
     feature("empty-cluster-adopts-backups", FeatureBug::EmptyClusterAdoptsBackups,
         "a new cluster takes the backups under its name for its own"),
     feature("incomplete-backup-counts", FeatureBug::IncompleteBackupCounts,

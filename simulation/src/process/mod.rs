@@ -102,6 +102,9 @@ fn can_be(kind: &FaultKind) -> bool {
         | FaultKind::LostImage
         | FaultKind::FullStore { .. }
         | FaultKind::DamagedFiles { .. }
+        | FaultKind::SlowLine { .. }
+        | FaultKind::Unlink { .. }
+        | FaultKind::Clone { .. }
         | FaultKind::OldDisk { .. } => false,
     }
 }

@@ -135,6 +135,8 @@ fn befallen(fault: &cluster::Fault, workers: u64) -> Vec<Fault> {
             let part = |kind| befallen(&cluster::Fault { kind, ..*fault }, workers);
             return how.parts(site, workers).into_iter().flat_map(part).collect();
         }
+        Of::SlowLine { peer, by_ms } => vec![FaultKind::SlowView { node: peer, by_ms }],
+        Of::Unlink { .. } | Of::Clone { .. } => Vec::new(),
         Of::Bucket { .. } | Of::LostImage | Of::DamagedFiles { .. } => Vec::new(),
         Of::CheckpointLoss | Of::Skew { .. } | Of::Detach { .. } | Of::FullStore { .. } => {
             Vec::new()

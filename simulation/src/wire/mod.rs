@@ -63,6 +63,7 @@ fn can_be(kind: &FaultKind) -> bool {
         FaultKind::Bucket { .. } | FaultKind::LostImage | FaultKind::DamagedFiles { .. } => false,
         FaultKind::Damage { .. } | FaultKind::OldDisk { .. } | FaultKind::Outage { .. } => false,
         FaultKind::Stop { .. } | FaultKind::Detach { .. } | FaultKind::FullStore { .. } => false,
+        FaultKind::SlowLine { .. } | FaultKind::Unlink { .. } | FaultKind::Clone { .. } => false,
     }
 }
 

@@ -304,6 +304,9 @@ impl Rig {
             | FaultKind::FullStore { .. }
             | FaultKind::DamagedFiles { .. }
             | FaultKind::Damage { .. }
+            | FaultKind::SlowLine { .. }
+            | FaultKind::Unlink { .. }
+            | FaultKind::Clone { .. }
             | FaultKind::OldDisk { .. }
             | FaultKind::Stop { .. }
             | FaultKind::Detach { .. }

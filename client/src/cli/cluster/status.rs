@@ -7,9 +7,9 @@ use atelier_prompt::label::TOY;
 
 use super::status_table;
 use crate::cli::address::same;
-use crate::cli::connection::cluster_ids;
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::connection::explain::{no_response, unformed};
+use crate::cli::connection::wire_status::Statuses;
 use crate::cli::engine_warnings;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::model::{self, describe};
@@ -39,15 +39,16 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
         return Err(no_response(context, &survey).await);
     }
     let mut view = view(&survey);
-    let (models, regions, pools, of_engines, ids) = tokio::join!(
+    let (models, regions, pools, of_engines, statuses) = tokio::join!(
         model::details(context, &survey),
         region::details(context, &survey),
         pool::details(context, &survey),
         engine_warnings::details(context, &survey),
-        cluster_ids::read(context, &survey)
+        Statuses::read(context, &survey)
     );
-    let split = atelier_health::cluster_ids::check(&ids);
+    let split = atelier_health::cluster_ids::check(&statuses.cluster_ids());
     view.warnings.extend(split.map(|finding| format!("{}; {}", finding.found, finding.fix)));
+    view.warnings.extend(statuses.warnings());
     let mut of_engines = of_engines.unwrap_or_default();
     let pools = pools.unwrap_or_default();
     view.pools = pools.iter().map(PoolView::new).collect();

@@ -1,7 +1,6 @@
 //! How commands reach the cluster, and what they report when they cannot.
 
 pub(crate) mod args;
-pub(crate) mod cluster_ids;
 pub(crate) mod context;
 pub(crate) mod credential;
 pub(crate) mod explain;
@@ -9,4 +8,5 @@ pub(crate) mod reader;
 mod retry_notice;
 mod slow_dns;
 pub(crate) mod tls;
+pub(crate) mod wire_status;
 mod wrong_port;

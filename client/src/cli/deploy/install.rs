@@ -74,6 +74,9 @@ pub(super) async fn run(context: &Context, args: &InstallArgs) -> Result<Exit, F
     admission::of_node(context, &managed, bundle, must_join).await
 }
 
+/// Where a node records its fellow members, so that it notices an empty data directory.
+const MEMBERS_DIRECTORY: &str = "/var/lib/atelier-members";
+
 fn prepare_data(bundle: &Bundle, is_fresh: bool) -> anyhow::Result<()> {
     let config = bundle.settings();
     let data = config.text("data");
@@ -85,6 +88,7 @@ fn prepare_data(bundle: &Bundle, is_fresh: bool) -> anyhow::Result<()> {
             folder.display()
         ));
     }
+    host::create_directory(MEMBERS_DIRECTORY)?;
     if !has_data(Path::new(data))? {
         // A restore needs it before the service would create it.
         host::create_directory(data)?;

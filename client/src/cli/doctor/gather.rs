@@ -20,9 +20,9 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Response};
 
 use crate::cli::address::same;
-use crate::cli::connection::cluster_ids;
 use crate::cli::connection::context::Context;
 use crate::cli::connection::explain::unformed;
+use crate::cli::connection::wire_status::Statuses;
 use crate::cli::failure::{Failure, reason};
 use crate::cli::quorum::to_wire;
 
@@ -77,7 +77,7 @@ pub(super) async fn facts(context: &Context, survey: &Survey, source: &Source<'_
     facts.copies = copies(context, survey).await;
     facts.unformed = unformed(survey);
     facts.silent_endpoints = silent_endpoints(survey);
-    facts.cluster_ids = cluster_ids::read(context, survey).await;
+    facts.cluster_ids = Statuses::read(context, survey).await.cluster_ids();
     (facts.is_client, facts.now_ms) = (true, now_ms());
     facts
 }

@@ -2,13 +2,15 @@
 
 use super::Jobs;
 use crate::error::refused;
-use crate::{CATCH_UP_MAX, RequestContext, convert};
+use crate::{RequestContext, convert};
 use atelier_engine::port::ImageDefaults;
 use atelier_engine::text_to_image::pixel_steps;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
+use atelier_state::mutants::FeatureBug;
 use atelier_state::usage::Consumption;
-use atelier_state::{Cancel, CancelCause, Command, JobId, Phase, Refusal, State, features};
+use atelier_state::{Cancel, CancelCause, Command, JobId, Phase, Refusal, Reply, State, features};
+use std::time::Duration;
 use tonic::Status;
 
 impl Jobs {
@@ -32,13 +34,7 @@ impl Jobs {
                 let reason = cause.to_stored(view.state.features());
                 let cancel = Command::Cancel(Cancel { job, reason, finished_ms });
                 let cancel = self.meter_cancellation(&view.state, job, &cause, cancel).await;
-                let what = format!("cancelling job {job}");
-                match self.replica.propose(cancel, deadline, &what).await {
-                    Ok((index, _)) => self.replica.show(index, &what).await?,
-                    // The proposer repeats itself: the first answer may have been lost.
-                    Err(refused) if !self.is_cancelled(job).await => return Err(refused),
-                    Err(_) => {}
-                }
+                self.propose_cancellation(job, cancel, deadline).await?;
                 tracing::info!(%job, "job cancelled");
             }
             self.archive.job(context, id).await
@@ -46,11 +42,27 @@ impl Jobs {
         self.requests.measured(context, rpc::CANCEL_JOB, operation).await
     }
 
-    /// Says whether a job is cancelled, as the leader knows it; no where none answers.
-    async fn is_cancelled(&self, job: JobId) -> bool {
-        let Ok(last) = self.replica.leader.last_index(CATCH_UP_MAX).await else { return false };
-        self.replica.catch_up(last).await;
-        self.replica.state().job(job).is_some_and(|job| job.phase == Phase::Cancelled)
+    /// Succeeds too if another request has cancelled the job first.
+    async fn propose_cancellation(
+        &self,
+        job: JobId,
+        cancel: Command,
+        deadline: Duration,
+    ) -> Result<(), Status> {
+        let what = format!("cancelling job {job}");
+        let cancel = self.replica.with_caller(cancel);
+        let proposed = self.replica.proposer.propose_within(cancel, deadline).await;
+
+        if let Ok((index, Reply::Refused(Refusal::Terminal))) = proposed
+            && !FeatureBug::ResendRefused.is_on()
+        {
+            self.replica.show(index, &what).await?;
+            if self.replica.state().job(job).is_some_and(|job| job.phase == Phase::Cancelled) {
+                return Ok(());
+            }
+        }
+        let (index, _) = self.replica.acknowledge(proposed, &what)?;
+        self.replica.show(index, &what).await
     }
 
     /// Adds to a job's cancellation what the finished images in its cause have consumed.

@@ -5,7 +5,7 @@ use crate::error::{behind_for_clients, unavailable};
 use crate::messages::errors;
 use crate::{CATCH_UP_MAX, OPINIONS_MAX, RequestContext, convert};
 use atelier_ports::RaftStatus;
-use atelier_ports::members::Change;
+use atelier_ports::members::{Change, Guards};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
 use atelier_state::command::SetNode;
@@ -31,11 +31,11 @@ impl Members {
             let node = convert::node(request.node)?;
             self.replica.confirm_caller(deadline).await?;
             self.check_permanent(node)?;
-            let is_accepted = request.accept_two_voters || request.force;
-            self.check_pair(is_accepted, deadline, |voters| voters.remove(&node)).await?;
+            let guards = Guards::new(request.force, request.accept_two_voters);
+            self.check_pair(guards, deadline, |voters| voters.remove(&node)).await?;
             let is_repeat = !self.replica.raft_status().voters.contains(&node);
             let change = Change::Demote(node);
-            let change = self.replica.leader.change(&change, request.force, deadline);
+            let change = self.replica.leader.change_guarded(&change, guards, deadline);
             match is_repeat {
                 true => change.await?,
                 false => {

@@ -49,6 +49,11 @@ impl Members {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 state_digest: digest,
                 members,
+                findings: if tenant.is_some() {
+                    Vec::new()
+                } else {
+                    self.replica.consensus_findings()
+                },
             };
             if let Some(tenant) = tenant {
                 confine_status(&view.state, tenant, &mut status);

@@ -169,6 +169,11 @@ crate::message_catalog! {
     pub(crate) no_leader() =
         "no leader is known: an election is in progress, or a majority of the voters is down or \
          unreachable; retry, and run `atelier doctor` if this persists";
+    pub(crate) links_too_slow(round_trip_ms, heartbeat_ms, election_ms_min, election_ms_max, lease_ms) =
+        "no leader lasts, because a round trip between the voters takes up to {round_trip_ms} ms; on \
+         every node, set raft.heartbeat_ms = {heartbeat_ms}, raft.election_ms_min = \
+         {election_ms_min}, raft.election_ms_max = {election_ms_max} and jobs.lease_ms to at least \
+         {lease_ms}, and restart it";
     pub(crate) leader_timeout() =
         "no leader accepted the request in time: an election is in progress, or a majority of the \
          voters is down or unreachable; retry, and run `atelier doctor` if this persists";

@@ -10,7 +10,7 @@ use crate::messages::errors;
 use atelier_cluster::liveness::LivenessTable;
 use atelier_cluster::peer_service::vitals_from_wire;
 use atelier_net::channel_pool::Lines;
-use atelier_ports::members::{Change, Members};
+use atelier_ports::members::{Change, Guards, Members};
 use atelier_ports::view::View;
 use atelier_ports::{Clock, Line, Log, Purpose};
 use atelier_proto::metadata::WITHOUT_WORKERS;
@@ -178,13 +178,27 @@ impl Leader {
         force: bool,
         within: Duration,
     ) -> Result<(), Status> {
+        self.change_guarded(change, Guards::new(force, true), within).await
+    }
+
+    pub(crate) async fn change_guarded(
+        &self,
+        change: &Change,
+        guards: Guards,
+        within: Duration,
+    ) -> Result<(), Status> {
         let is_asked = &AtomicBool::new(false);
         let ask = |leader| match leader {
-            None => self.change_here(change, force, is_asked).boxed(),
-            Some(peer) => self.change_at(peer, change, force, is_asked).boxed(),
+            None => self.change_here(change, guards, is_asked).boxed(),
+            Some(peer) => self.change_at(peer, change, guards, is_asked).boxed(),
         };
-        match self.retried(within, ask).await {
-            Err(last) if last.code() == Code::Unavailable && is_asked.load(Ordering::Relaxed) => {
+        let changed = self.retried(within, ask).await;
+
+        // An attempt without a response may have made the change, whatever a later one was told.
+        let is_unknown =
+            |it: &Status| [Code::Unavailable, Code::FailedPrecondition].contains(&it.code());
+        match changed {
+            Err(last) if is_unknown(&last) && is_asked.load(Ordering::Relaxed) => {
                 Err(errors::membership_change_unanswered().status(Code::DeadlineExceeded))
             }
             changed => changed,
@@ -195,7 +209,7 @@ impl Leader {
         &self,
         mut peer: PeerClient<Line>,
         change: &Change,
-        force: bool,
+        guards: Guards,
         is_asked: &AtomicBool,
     ) -> Result<(), Status> {
         let change = Some(match change.clone() {
@@ -215,7 +229,12 @@ impl Leader {
                 wire::change_members_request::Change::TransferLeader(to)
             }
         });
-        let request = wire::ChangeMembersRequest { cluster: self.cluster.clone(), change, force };
+        let request = wire::ChangeMembersRequest {
+            cluster: self.cluster.clone(),
+            change,
+            force: !guards.needs_quorum,
+            refuses_two_voters: guards.refuses_two_voters,
+        };
         // One that was asked before may have made it all the same.
         let was_asked = is_asked.swap(true, Ordering::Relaxed);
         match peer.change_members(request).await {
@@ -226,8 +245,11 @@ impl Leader {
                     is_asked.store(was_asked, Ordering::Relaxed);
                     unavailable(errors::leader_unavailable(refusal.message()), None)
                 }
-                Code::Aborted => errors::membership_change_refused(refusal.message())
-                    .status(Code::FailedPrecondition),
+                Code::Aborted => {
+                    is_asked.store(was_asked, Ordering::Relaxed);
+                    errors::membership_change_refused(refusal.message())
+                        .status(Code::FailedPrecondition)
+                }
                 // A change may be repeated: it leads to the same members.
                 Code::Unknown | Code::Cancelled => {
                     unavailable(errors::leader_unavailable(refusal.message()), None)
@@ -242,11 +264,11 @@ impl Leader {
     async fn change_here(
         &self,
         change: &Change,
-        force: bool,
+        guards: Guards,
         is_asked: &AtomicBool,
     ) -> Result<(), Status> {
         let was_asked = is_asked.swap(true, Ordering::Relaxed);
-        let changed = self.members.change(change.clone(), force).await;
+        let changed = self.members.change_guarded(change.clone(), guards).await;
         is_asked.store(was_asked, Ordering::Relaxed);
         changed.map_err(|error| not_changed(&error))
     }

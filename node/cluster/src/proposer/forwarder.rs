@@ -10,7 +10,8 @@ use atelier_codec::{command_to_proto, reply_from_proto};
 use atelier_ports::{ProposeError, Proposed, Purpose, RaftStatus};
 use atelier_proto::peer::v1::{ProposeReply, ProposeRequest};
 use atelier_state::command::Command;
-use atelier_state::reply::LogIndex;
+use atelier_state::mutants::FeatureBug;
+use atelier_state::reply::{LogIndex, Reply};
 use atelier_state::roster::NodeId;
 use std::error::Error;
 use std::sync::Arc;
@@ -55,6 +56,7 @@ impl Carrier {
     pub(super) async fn carry(self: Arc<Self>, mut batch: Vec<Ask>) {
         let mut backoff = BACKOFF_FIRST;
         let mut hint = None;
+        let mut is_resent = false;
         loop {
             // Those that gave up need no entry.
             batch.retain(|ask| !ask.answer.is_closed());
@@ -63,12 +65,13 @@ impl Carrier {
             }
             let before = leadership(&self.parts.log.status().borrow());
             match self.attempt(&batch, before, hint.take()).await {
-                Outcome::Replies(proposed) => return answer(batch, proposed),
+                Outcome::Replies(proposed) => return answer(batch, proposed, is_resent),
                 Outcome::Hopeless(failure) => return fail(batch, &failure),
                 Outcome::NotTaken(address) => hint = address,
                 Outcome::Unknown(reason) => {
                     tracing::debug!(reason, commands = batch.len(), "outcome unknown, repeats");
                     batch = give_up_unrepeatable(batch, &reason);
+                    is_resent = !FeatureBug::ResendRefused.is_on();
                 }
             }
             // A new leader may have been asked a moment too early; what its predecessor's silence
@@ -260,11 +263,17 @@ fn give_up_unrepeatable(batch: Vec<Ask>, reason: &str) -> Vec<Ask> {
     rest
 }
 
-fn answer(batch: Vec<Ask>, proposed: Proposed) {
+fn answer(batch: Vec<Ask>, proposed: Proposed, is_resent: bool) {
     assert_eq!(batch.len(), proposed.replies.len());
     for (ask, reply) in batch.into_iter().zip(proposed.replies) {
+        let outcome = match reply {
+            Reply::Refused(refusal) if is_resent => Err(ProposeFailure::Unknown(format!(
+                "the first attempt got no response, and a retry was refused ({refusal})"
+            ))),
+            reply => Ok((proposed.log_index, reply)),
+        };
         // The caller may have given up meanwhile.
-        let _ = ask.answer.send(Ok((proposed.log_index, reply)));
+        let _ = ask.answer.send(outcome);
     }
 }
 

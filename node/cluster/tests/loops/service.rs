@@ -105,8 +105,12 @@ async fn whoever_does_not_lead_names_the_leader() {
     let Served { cluster, peer, mut client } = served().await;
     cluster.log_at(2, "http://127.0.0.1:2222");
     cluster.lead(Leads::One(NodeId(2)));
-    let change =
-        ChangeMembersRequest { cluster: name(), change: Some(Change::Promote(2)), force: false };
+    let change = ChangeMembersRequest {
+        refuses_two_voters: false,
+        cluster: name(),
+        change: Some(Change::Promote(2)),
+        force: false,
+    };
     let propose = ProposeRequest { cluster: name(), commands: Vec::new() };
     let statuses = [
         client.beat(beat(9)).await.unwrap_err(),
@@ -131,7 +135,14 @@ async fn whoever_does_not_lead_names_the_leader() {
 async fn changes_of_membership_are_handed_on_with_their_answers() {
     let Served { peer, mut client, .. } = served().await;
     let mut change = async |change| {
-        client.change_members(ChangeMembersRequest { cluster: name(), change, force: false }).await
+        client
+            .change_members(ChangeMembersRequest {
+                refuses_two_voters: false,
+                cluster: name(),
+                change,
+                force: false,
+            })
+            .await
     };
     let learner = AddLearner { node: 4, address: "http://127.0.0.1:4444".to_owned() };
     change(Some(Change::AddLearner(learner))).await.unwrap();
@@ -162,7 +173,12 @@ async fn another_cluster_is_refused_by_every_call() {
             .await
             .unwrap_err(),
         client
-            .change_members(ChangeMembersRequest { cluster: other(), change: None, force: false })
+            .change_members(ChangeMembersRequest {
+                refuses_two_voters: false,
+                cluster: other(),
+                change: None,
+                force: false,
+            })
             .await
             .unwrap_err(),
         client.put_artifact(futures_util::stream::iter([chunk])).await.unwrap_err(),

@@ -33,11 +33,27 @@ message_catalog! {
         "check that the other voters are running, and that the network lets this node reach them";
     pub fix_raft_stopped() =
         "follow the remedy in the message; if it has none, repair the disk and restart the node";
+    pub check_membership() = "membership";
+    pub joint_configuration(old, new) =
+        "a change of the voters from {old} to {new} is unfinished, so each write needs a majority \
+         of both";
+    pub fix_joint_configuration() =
+        "start enough voters of both sets, and the leader finishes the change; a leader of 0.4 or \
+         older must be upgraded first";
+    pub check_clone() = "clone";
+    pub clone_started(place) = "a copy of this node's data directory was started at {place}";
+    pub fix_clone() =
+        "the copy has retired; delete its data directory. Never start a clone or a snapshot of a \
+         node's machine: it can lose acknowledged jobs";
+    pub founding_delayed(reason) = "{reason}";
+    pub fix_founding_delayed() = "start those nodes, or restore this node's data directory";
 
     // The configuration that all nodes share.
     pub round_trip_too_long(node, round_trip_ms, timeout_ms) =
         "the round trip to node {node} takes {round_trip_ms} ms, and heartbeats time out after \
          {timeout_ms} ms";
+    pub round_trip_prevents_leader(node, round_trip_ms) =
+        "no leader lasts, because the round trip to node {node} takes {round_trip_ms} ms";
     pub fix_raft_timing(heartbeat_ms, election_ms_min, election_ms_max, lease_ms) =
         "on every node, set raft.heartbeat_ms = {heartbeat_ms}, raft.election_ms_min = \
          {election_ms_min}, raft.election_ms_max = {election_ms_max} and jobs.lease_ms to at \

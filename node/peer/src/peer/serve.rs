@@ -5,6 +5,7 @@
 
 mod grpc_connections;
 
+use super::founding::WatchedDoor;
 use super::grpc_health::health;
 use super::observer::Readiness;
 use super::{Shared, Stage, StartError, bootstrap};
@@ -13,7 +14,7 @@ use atelier_api::Gateway;
 use atelier_api::limits::guarded_body::kept_while_read;
 use atelier_api::mute::{drop_grpc_while_muted, drop_http_while_muted};
 use atelier_api::traced::traced;
-use atelier_cluster::peer_service::{PeerService, PeerServiceParts};
+use atelier_cluster::peer_service::{Door, PeerService, PeerServiceParts};
 use atelier_cluster::proposer::COMMANDS_TOGETHER_MAX;
 use atelier_fleet::service::WorkerService;
 use atelier_http::{
@@ -180,8 +181,11 @@ impl Shared {
 
     fn peer_service(&self, gateway: &Arc<Gateway>) -> PeerService {
         let Shared { config, outside, .. } = self;
+        let watched = |door| -> Arc<dyn Door> {
+            Arc::new(WatchedDoor { door, raft: self.raft.clone(), joiners: self.joiners.clone() })
+        };
         PeerService::new(PeerServiceParts {
-            door: super::gateway::door(config, gateway),
+            door: super::gateway::door(config, gateway).map(watched),
             promote: config.promote,
             cluster: config.cluster.clone(),
             log: self.log.clone(),

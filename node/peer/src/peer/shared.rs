@@ -43,6 +43,7 @@ pub(super) struct Shared {
     /// Cancelled once no member says that this node was removed. The proposer waits for it.
     pub(super) admitted: CancellationToken,
     pub(super) liveness: Arc<LivenessTable>,
+    pub(super) joiners: super::founding::Joiners,
 
     pub(super) artifacts: Arc<Artifacts>,
     pub(super) checkpoints: Arc<Checkpoints>,
@@ -107,6 +108,7 @@ impl Shared {
         let proposer = start_proposer(&tasks, parts, &config, admitted.clone());
 
         Shared {
+            joiners: Default::default(),
             backups: Destinations::new(&config, &outside, &raft, stores, &metrics, &liveness),
             tracer: tracer(&config, &outside),
             config,

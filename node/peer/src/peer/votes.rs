@@ -62,8 +62,7 @@ impl Votes {
         let (now, status) = (self.clock.now(), self.raft.status().borrow().clone());
         let state = self.raft.view_handle().state();
         let alive = self.liveness.get().alive(now, &state);
-        let (silent, unfinished) = (self.raft.silent(), self.raft.unfinished_vote_move());
-        Observation { now, status, state, silent, alive, unfinished }
+        Observation { now, status, state, silent: self.raft.silent(), alive }
     }
 
     async fn move_vote(&self, state: &State, from: NodeId, to: NodeId) {

@@ -11,8 +11,8 @@ use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::append_reply::Result as Outcome;
 use atelier_storage::frame::BODY_BYTES_MAX;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 
 /// Whom a request is meant for.
@@ -44,7 +44,8 @@ pub(crate) fn vote_request_to_proto(
         to: target.to,
         vote: Some(vote_to_proto(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_proto),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
+        transferred_from: request.leadership_transfer_from.as_ref().map(vote_to_proto),
     }
 }
 
@@ -53,7 +54,7 @@ pub(crate) fn vote_request_from_proto(
 ) -> Result<VoteRequest<TypeConfig>, DecodeError> {
     let vote = vote_field("vote_request.vote", request.vote)?;
     let mut decoded = VoteRequest::new(vote, request.last_log_id.map(log_id_from_proto));
-    decoded.leadership_transfer = request.leadership_transfer;
+    decoded.leadership_transfer_from = request.transferred_from.map(vote_from_proto);
     Ok(decoded)
 }
 
@@ -83,6 +84,7 @@ pub(crate) fn append_request_to_proto(
         prev_log_id: request.prev_log_id.as_ref().map(log_id_to_proto),
         entries: request.entries.iter().map(encode_entry).collect(),
         leader_commit: request.leader_commit.as_ref().map(log_id_to_proto),
+        lacks_quorum: false,
     }
 }
 
@@ -116,25 +118,27 @@ pub(crate) fn append_request_from_proto(
     })
 }
 
-pub(crate) fn append_reply_to_proto(result: &StreamAppendResult<TypeConfig>) -> pb::AppendReply {
+pub(crate) fn append_reply_to_proto(result: &AppendResult<TypeConfig>) -> pb::AppendReply {
     let outcome = match result {
         Ok(None) => Outcome::Success(pb::Blank {}),
         Ok(Some(matched)) => Outcome::Partial(log_id_to_proto(matched)),
-        Err(StreamAppendError::Conflict(prev)) => Outcome::Conflict(log_id_to_proto(prev)),
-        Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_proto(vote)),
+        Err(AppendError::Conflict { log_id, .. }) => Outcome::Conflict(log_id_to_proto(log_id)),
+        Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_proto(vote)),
     };
     pb::AppendReply { result: Some(outcome) }
 }
 
 pub(crate) fn append_reply_from_proto(
     reply: pb::AppendReply,
-) -> Result<StreamAppendResult<TypeConfig>, DecodeError> {
+) -> Result<AppendResult<TypeConfig>, DecodeError> {
     let outcome = reply.result.ok_or_else(|| DecodeError::missing("append_reply.result"))?;
     Ok(match outcome {
         Outcome::Success(pb::Blank {}) => Ok(None),
         Outcome::Partial(matched) => Ok(Some(log_id_from_proto(matched))),
-        Outcome::Conflict(prev) => Err(StreamAppendError::Conflict(log_id_from_proto(prev))),
-        Outcome::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_from_proto(vote))),
+        Outcome::Conflict(prev) => {
+            Err(AppendError::Conflict { log_id: log_id_from_proto(prev), hint: None })
+        }
+        Outcome::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_proto(vote))),
     })
 }
 

@@ -21,6 +21,7 @@ use atelier_codec::records::{
 };
 use atelier_codec::regions::{regions_from_proto, regions_to_proto};
 use atelier_codec::registry::{registry_from_proto, registry_to_proto};
+use atelier_codec::requests::{applied_from_proto, applied_to_proto};
 use atelier_codec::setbacks::{setbacks_from_proto, setbacks_to_proto};
 use atelier_codec::webhooks::{webhook_from_proto, webhook_to_proto};
 use atelier_codec::{DecodeError, array, check_format, parse};
@@ -239,6 +240,7 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         ages: snapshot.ages.iter().map(ages_to_proto).collect(),
         setbacks: snapshot.setbacks.iter().map(setbacks_to_proto).collect(),
         named_files: snapshot.file_names.iter().flat_map(file_names_to_proto).collect(),
+        requests: snapshot.requests.iter().map(applied_to_proto).collect(),
         trail: snapshot.trail.iter().map(act_to_proto).collect(),
         cluster: (snapshot.features >= features::CLUSTER_ID)
             .then(|| cluster_to_proto(&snapshot.cluster)),
@@ -279,6 +281,7 @@ fn state_from_proto(
     state.ages = decode_all(snapshot.ages, ages_from_proto)?.into_iter().collect();
     state.setbacks = decode_all(snapshot.setbacks, setbacks_from_proto)?.into_iter().collect();
     state.file_names = file_names_from_proto(snapshot.named_files);
+    state.requests = decode_all(snapshot.requests, applied_from_proto)?.into_iter().collect();
     state.marked = LogIndex(snapshot.marked);
     state.trail = snapshot.trail.into_iter().map(act_from_proto).collect();
     state.auth = Arc::new(auth_from_proto(snapshot.auth.unwrap_or_default())?);

@@ -405,6 +405,7 @@ async fn a_node_stops_at_an_entry_that_its_version_does_not_know() {
         payload: Some(pb::entry::Payload::Commands(commands.encode_to_vec().into())),
     };
     let request = pb::AppendRequest {
+        lacks_quorum: false,
         cluster: "test".to_owned(),
         to: follower,
         vote: Some(pb::Vote { term: status.term, node: leader, committed: true }),

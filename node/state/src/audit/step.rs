@@ -32,6 +32,9 @@ pub fn check_step(
     reply: &Reply,
     after: &State,
 ) -> Result<(), Violation> {
+    if let Command::Identified(id, command) = command {
+        return super::requests::check_identified(before, (*id, command), reply, after);
+    }
     if let Command::OnBehalfOf(caller, _) = command {
         check_caller(before, *caller, reply)?;
     }

@@ -1,6 +1,6 @@
 //! Planted bugs that show only where features meet.
 
-/// A bug in backups, kept results, access, rollouts, regions, served models, pools or the fleet.
+/// A bug in backups, kept results, access, rollouts, regions, served models, pools, the fleet or consensus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 #[non_exhaustive]
@@ -62,6 +62,12 @@ pub enum FeatureBug {
     ErasureSkipsArchive,
     ErasureTakesSharedFiles,
     ErasureKeepsLog,
+    LeaderWithoutQuorumStays,
+    JointLeftUnfinished,
+    CloneStays,
+    ChecksOutsideLock,
+    RequestIdFromContent,
+    ResendRefused,
 }
 
 impl FeatureBug {

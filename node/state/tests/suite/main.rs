@@ -13,6 +13,7 @@ mod pools;
 mod properties;
 mod regions;
 mod registry;
+mod requests;
 mod scripts;
 mod served;
 mod setbacks;

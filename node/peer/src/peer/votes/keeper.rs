@@ -19,8 +19,6 @@ pub(super) struct Observation {
     pub(super) silent: BTreeSet<NodeId>,
     /// The members whose worker heartbeats arrive.
     pub(super) alive: BTreeSet<NodeId>,
-    /// The old and the new voter of a swap that is in its joint step.
-    pub(super) unfinished: Option<(NodeId, NodeId)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,10 +93,6 @@ impl Keeper {
             let (from, to) = (state.region_of(from), state.region_of(to));
             from.is_some() && (from == to || mutants::is(Mutant::VoteMovedAcrossRegions))
         };
-        if let Some((from, to)) = seen.unfinished {
-            let is_ours = share_region(from, to) && status.node != from;
-            return is_ours.then_some(Action::MoveVote { from, to });
-        }
         let is_due = |voter: &&NodeId| {
             self.silent_since.get(voter).is_some_and(|since| now.saturating_sub(*since) >= after)
         };
@@ -115,7 +109,8 @@ impl Keeper {
 
     fn transfer(&self, seen: &Observation) -> Option<Action> {
         let Observation { now, status, state, .. } = seen;
-        let own = if self.is_witness { Rank::Unfit } else { rank(state, status.node) };
+        let is_unfit = self.is_witness || !status.voters.contains(&status.node);
+        let own = if is_unfit { Rank::Unfit } else { rank(state, status.node) };
         // A standby is a good leader meanwhile, so it waits for a target that stays up.
         let wait = if own == Rank::Unfit { Duration::ZERO } else { self.stable };
         let targets = self.healthy_since.iter().filter(|(node, since)| {
@@ -217,8 +212,6 @@ mod tests {
         assert_eq!(first_action(silent(&[1], led_by(2))), Some((60, moved)));
         assert_eq!(first_action(silent(&[1], lagging(4, led_by(2)))), None);
         assert_eq!(first_action(silent(&[2], led_by(1))), None);
-        let unfinished = Some((NodeId(1), NodeId(4)));
-        assert_eq!(first_action(Observation { unfinished, ..led_by(2) }), Some((0, moved)));
     }
 
     #[test]

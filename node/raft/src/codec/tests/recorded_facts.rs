@@ -4,6 +4,7 @@ use super::level::{check_format, state_after};
 use super::*;
 use atelier_state::RaiseFeatures;
 use atelier_state::registry::{Blob, Manifest, NodeModels, RegistryChange, VariantOrigin};
+use atelier_state::requests::RequestId;
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry27.txt");
 const GOLDEN_DIGEST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry27-digest.txt");
@@ -35,6 +36,10 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("register", Command::RegisterNode(register)),
         ("report a guess", Command::registry(RegistryChange::Report(NodeId(1), Some(models)), 7)),
         ("add with a setting", Command::registry(add, 8)),
+        (
+            "with a request id",
+            Command::Identified(RequestId::new(LogIndex(3), 9), Box::new(Command::Mark)),
+        ),
     ]
 }
 

@@ -106,6 +106,8 @@ export const errors: Record<string, string> = {
   // Availability.
   no_leader:
     "目前没有领导者：正在选举，或多数投票成员已停止或无法访问；请重试，若持续如此请运行 `atelier doctor`",
+  links_too_slow:
+    "投票成员之间的往返最长需要 {round_trip_ms} 毫秒，领导者无法维持；请在每个节点上设置 raft.heartbeat_ms = {heartbeat_ms}、raft.election_ms_min = {election_ms_min}、raft.election_ms_max = {election_ms_max}，将 jobs.lease_ms 设为至少 {lease_ms}，然后重启",
   leader_timeout:
     "没有领导者及时接受请求：正在选举，或多数投票成员已停止或无法访问；请重试，若持续如此请运行 `atelier doctor`",
   leader_unavailable: "领导者未能处理请求（{reason}）；请重试",

@@ -31,10 +31,19 @@ export const findings: Record<string, string> = {
   raft_stopped: "已不再参与共识：{reason}",
   fix_quorum: "请检查其他投票成员是否在运行，以及本节点能否通过网络访问它们",
   fix_raft_stopped: "请按消息中的办法处理；若未说明，请修复磁盘并重启该节点",
+  check_membership: "成员",
+  joint_configuration: "投票成员从 {old} 到 {new} 的变更尚未完成，因此每次写入都需要两组各自的多数",
+  fix_joint_configuration: "请在两组中都启动足够的投票成员，领导者随后会完成变更；0.4 或更早版本的领导者须先升级",
+  check_clone: "克隆",
+  clone_started: "本节点数据目录的一个副本曾在 {place} 启动",
+  fix_clone: "该副本已停用，请删除它的数据目录。切勿启动节点机器的克隆或快照：这可能丢失已确认的任务",
+  founding_delayed: "数据目录为空，本节点暂不创建新集群（{reason}）",
+  fix_founding_delayed: "请启动这些节点，或恢复本节点的数据目录",
 
   // Connections to other nodes.
   round_trip_too_long:
     "到节点 {node} 的往返需要 {round_trip_ms} 毫秒，而心跳在 {timeout_ms} 毫秒后超时",
+  round_trip_prevents_leader: "到节点 {node} 的往返需要 {round_trip_ms} 毫秒，领导者无法维持",
   fix_raft_timing:
     "请在每个节点上设置 raft.heartbeat_ms = {heartbeat_ms}、raft.election_ms_min = {election_ms_min}、raft.election_ms_max = {election_ms_max}，并将 jobs.lease_ms 设为至少 {lease_ms}，然后逐个重启节点",
   config_differs: "{key} 在本节点为 {value}，但在节点 {node} 为 {other_value}",

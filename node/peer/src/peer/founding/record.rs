@@ -1,0 +1,94 @@
+//! Records a founder's fellow members outside its data directory, so that the fact outlives that.
+//!
+//! The file has the cluster's name in its first line, and one address in each further line.
+
+use crate::config::Config;
+use atelier_files::atomic::{self, Durability};
+use atelier_ports::lineage::base_of;
+use atelier_ports::{RaftStatus, tasks};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The packages create it on the system's disk, since the service cannot write beside its data.
+const SYSTEM_DIRECTORY: &str = "/var/lib/atelier-members";
+/// Between two attempts to write the file.
+const RETRY: Duration = Duration::from_secs(60);
+
+#[derive(Clone)]
+pub(super) struct Record {
+    cluster: String,
+    /// Where the file may be, in the order of preference.
+    places: [PathBuf; 2],
+}
+
+impl Record {
+    pub(super) fn of(config: &Config) -> Record {
+        let data = std::path::absolute(&config.data).unwrap_or_else(|_| config.data.clone());
+        let data: PathBuf = data.components().collect();
+        let name = data.to_string_lossy().trim_matches('/').replace('/', "-");
+        let places = [Path::new(SYSTEM_DIRECTORY).join(name), data.with_added_extension("members")];
+        Record { cluster: base_of(&config.cluster).to_owned(), places }
+    }
+
+    /// Returns the recorded addresses; none if the file is missing, or is of another cluster.
+    pub(super) async fn read(&self) -> BTreeSet<String> {
+        let path = self.path().await;
+        let text = tasks::blocking(move || atelier_files::text::read(&path)).await;
+        let text = text.ok().and_then(Result::ok).unwrap_or_default();
+
+        let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+        if lines.next() != Some(&self.cluster) {
+            return BTreeSet::new();
+        }
+        lines.map(str::to_owned).collect()
+    }
+
+    /// Returns the first place that has the file.
+    pub(super) async fn path(&self) -> PathBuf {
+        let places = self.places.clone();
+        let found = tasks::blocking(move || places.into_iter().find(|it| it.exists())).await;
+        found.ok().flatten().unwrap_or_else(|| self.places[0].clone())
+    }
+
+    /// Writes the file whenever the members change.
+    pub(super) async fn keep_current(&self, mut status: watch::Receiver<RaftStatus>) {
+        let mut written = None;
+        loop {
+            let is_new = |it: &RaftStatus| {
+                it.addresses.contains_key(&it.node) && written.as_ref() != Some(&it.addresses)
+            };
+            let Ok(now) = status.wait_for(is_new).await.map(|it| it.clone()) else { return };
+
+            let others = now.addresses.iter().filter(|(node, _)| **node != now.node);
+            let others = Vec::from_iter(others.map(|(_, address)| address.clone()));
+            let record = self.clone();
+            match tasks::blocking(move || record.write(&others)).await {
+                Ok(Err(error)) => {
+                    tracing::warn!(
+                        %error,
+                        "cannot record the members outside the data directory, so with an empty \
+                         one this node could found a second cluster; create {SYSTEM_DIRECTORY} for \
+                         the node's user"
+                    );
+                    tokio::time::sleep(RETRY).await;
+                }
+                _ => written = Some(now.addresses),
+            }
+        }
+    }
+
+    /// Writes the first place that is writable. A node without fellow members has no file. Blocks.
+    fn write(&self, others: &[String]) -> io::Result<()> {
+        let [system, beside] = &self.places;
+        if others.is_empty() {
+            return self.places.iter().filter(|it| it.exists()).try_for_each(std::fs::remove_file);
+        }
+
+        let text = format!("{}\n{}\n", self.cluster, others.join("\n"));
+        let write = |path| atomic::write(path, text.as_bytes(), atomic::SECRET, Durability::Full);
+        write(system).map(|()| drop(std::fs::remove_file(beside))).or_else(|_| write(beside))
+    }
+}
