@@ -1,6 +1,6 @@
 //! Asks the other members for two causes that Raft cannot see: a clone, and links that are too slow.
 //!
-//! A node probes at its start and while it has no leader. A clone never has one, because the leader
+//! A node probes mainly at its start and while it has no leader. A clone has none, because the leader
 //! sends to the address in the membership. Of two processes with one disk, the one at that address
 //! stays, and the other retires its directory: it could vote with a log that lacks acknowledged entries.
 
@@ -21,6 +21,8 @@ use tokio::time::{Instant, sleep};
 
 /// Between two rounds.
 const PAUSE: Duration = Duration::from_secs(2);
+/// With a leader, one of this many rounds is made. The clone of an only voter is its own leader.
+const ROUNDS_WITH_LEADER: u64 = 30;
 /// For one request. The first one also connects.
 const REQUEST_MAX: Duration = Duration::from_secs(5);
 /// The fastest of this many round trips counts, since any of them can meet a busy CPU.
@@ -48,7 +50,7 @@ impl Probe {
     pub(super) async fn run(mut self) {
         // The only member has no vote to duplicate, and its directory may be copied for a test.
         drop(self.status.wait_for(|it| it.addresses.len() > 1 || it.stopped.is_some()).await);
-        loop {
+        for round in 0_u64.. {
             let status = self.status.borrow().clone();
             if status.stopped.is_some() {
                 return;
@@ -56,7 +58,7 @@ impl Probe {
 
             // A leader over slow links comes and goes, so only a measurement clears the finding.
             let was_slow = self.slow_voter.borrow().is_some();
-            if !status.is_led() || was_slow {
+            if !status.is_led() || was_slow || round.is_multiple_of(ROUNDS_WITH_LEADER) {
                 tokio::join!(
                     self.check_address(self.recorded_address().1),
                     self.ask_others(&status)

@@ -26,6 +26,7 @@ mod entrance;
 mod expired_uploads;
 mod findings;
 mod hub;
+mod identity;
 mod imports;
 mod inpainting;
 mod inventory;

@@ -116,6 +116,50 @@ async fn the_default_timing_works_at_a_round_trip_of_100_ms() {
     generate(&client, 2).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn at_a_round_trip_of_400_ms_the_cluster_names_timers_that_work() {
+    let mut cluster = Cluster::prepare(Setup::default());
+    let mut urls = Vec::new();
+    for peer in cluster.peers.values() {
+        urls.push(delaying_proxy(peer.grpc, Duration::from_millis(200)).await);
+    }
+    init(&cluster, &urls);
+    cluster.ids().into_iter().for_each(|id| cluster.start_one(id));
+
+    let endpoint = cluster.address(1);
+    let timers_in = |words: &[&str]| {
+        let started = Instant::now();
+        loop {
+            let mut command = Command::new(command_line());
+            let output = command.args(["--endpoints", &endpoint]).args(words).output().unwrap();
+            let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+            let text = Vec::from_iter(text.split_whitespace()).join(" ");
+            let number =
+                |key| text.split_once(key)?.1.split([' ', ',']).next()?.parse::<u64>().ok();
+            let keys = ["heartbeat_ms = ", "election_ms_min = ", "election_ms_max = "];
+            if let [Some(heartbeat), Some(min), Some(max)] = keys.map(number) {
+                return [heartbeat, min, max];
+            }
+            assert!(started.elapsed() < PATIENCE, "{words:?}: {text}");
+        }
+    };
+    let [heartbeat, min, max] = timers_in(&["status"]);
+    assert!(timers_in(&["doctor"])[1] >= 1_000);
+    assert!(timers_in(&["generate", "a cat", "--timeout", "15s"])[1] >= 1_000);
+
+    cluster.kill_all();
+    for id in cluster.ids() {
+        let mut config: toml::Table =
+            fs::read_to_string(cluster.config(id)).unwrap().parse().unwrap();
+        let timers =
+            format!("heartbeat_ms = {heartbeat}\nelection_ms_min = {min}\nelection_ms_max = {max}");
+        config.insert("raft".into(), timers.parse::<toml::Table>().unwrap().into());
+        fs::write(cluster.config(id), config.to_string()).unwrap();
+    }
+    cluster.start_all();
+    cluster.client_of(1).submit_request(&picture("a cat", 1, 1)).await.unwrap();
+}
+
 /// Forwards connections to a local port, delaying each direction, and returns its URL.
 async fn delaying_proxy(port: u16, delay: Duration) -> String {
     let listener = TcpListener::bind("127.0.0.2:0").await.unwrap();

@@ -6,6 +6,7 @@ mod checkers;
 mod cluster;
 mod codes;
 mod command_line;
+mod consensus;
 mod core_rig;
 mod features;
 mod fleet;

@@ -1,5 +1,6 @@
 //! Raft over real sockets and real disks.
 
+mod changes;
 mod cluster;
 mod damage;
 mod emptied;
