@@ -6,12 +6,13 @@
 //!                                   └────┘ retries with backoff, also across an election
 //! ```
 //!
-//! A request or its reply can be lost, so a command may be sent several times. One rule covers every
-//! command, and callers need none of their own:
+//! A request or its reply can be lost, so a command may be sent several times. Callers need no
+//! retry logic of their own:
 //!
-//! - Each command gets a request id, by which `apply` returns the first reply to a later copy.
-//! - A refusal of a later copy is reported as an unknown outcome, because an earlier copy may still
-//!   arrive, or may have been applied without a record of its id.
+//! - From feature level `RECORDED_FACTS` on, each command gets a request id, by which `apply`
+//!   returns the first reply to a duplicate.
+//! - A refused retry is reported as an unknown outcome, because an earlier copy may still arrive,
+//!   or may have been applied without a record of its id.
 //!
 //! Commands keep their order within a batch, but not between batches. A caller that needs an order
 //! waits for each reply.
@@ -31,7 +32,7 @@ use atelier_state::mutants::FeatureBug;
 use atelier_state::reply::{LogIndex, Reply};
 use atelier_state::requests::RequestId;
 use batcher::{Batcher, Next};
-use forwarder::Carrier;
+use forwarder::Forwarder;
 use futures_util::FutureExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,44 +41,44 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-/// Commands that wait to be batched. Filled by clients faster than the log takes them, or while
-/// there is no leader; at the brim a command is refused with [`ProposeFailure::Busy`].
+/// Capacity of the queue. It fills while clients outpace the log or there is no leader; when it is
+/// full, a single command is rejected with [`ProposeFailure::Busy`].
 pub const COMMANDS_WAITING_MAX: usize = 4096;
-/// Commands that come together in one call. More are a fault of the caller.
+/// The most commands that one call of [`Proposer::propose_all`] may pass.
 pub const COMMANDS_TOGETHER_MAX: usize = 1_000;
-/// Commands at a time that came together with others. Filled by clients that submit batches; at the
-/// brim a call waits, so that commands that come alone find room.
-const TOGETHER_MAX: usize = 3 * COMMANDS_TOGETHER_MAX;
+/// Commands in flight from all calls of `propose_all`. At the limit a call waits, which leaves
+/// queue capacity for single commands.
+const BULK_COMMANDS_MAX: usize = 3 * COMMANDS_TOGETHER_MAX;
 
-const _: () = assert!(TOGETHER_MAX < COMMANDS_WAITING_MAX);
-const _: () = assert!(TOGETHER_MAX <= u32::MAX as usize);
+const _: () = assert!(BULK_COMMANDS_MAX < COMMANDS_WAITING_MAX);
+const _: () = assert!(BULK_COMMANDS_MAX <= u32::MAX as usize);
 
-/// What the proposer works with.
+/// The proposer's dependencies.
 #[derive(Clone)]
 pub struct ProposerParts {
     /// This node's log.
     pub log: Arc<dyn Log>,
-    /// The way to other peers.
+    /// Connections to peers.
     pub lines: Arc<Lines>,
-    /// For deadlines and back-off.
+    /// For deadlines and backoff.
     pub clock: Arc<dyn Clock>,
     /// For jitter.
     pub entropy: Arc<dyn Entropy>,
 }
 
-/// How patient the proposer is.
+/// The proposer's cluster name and timeouts.
 #[derive(Clone, Debug)]
 pub struct ProposerSettings {
-    /// Name of the cluster; a leader of another one refuses.
+    /// The cluster's name. A leader of another cluster rejects the request.
     pub cluster: String,
-    /// For callers that set none. Default 10 s: several elections.
+    /// The deadline of [`Proposer::propose`]. Default 10 s, enough for several elections.
     pub deadline: Duration,
-    /// For one call to the leader. Default 3 s; then it is asked again, whoever it is by then.
+    /// Timeout of one request to the leader. Default 3 s; the retry goes to the current leader.
     pub forward: Duration,
 }
 
 impl ProposerSettings {
-    /// Makes the defaults for a cluster.
+    /// Returns the default settings for a cluster.
     pub fn new(cluster: impl Into<String>) -> ProposerSettings {
         ProposerSettings {
             cluster: cluster.into(),
@@ -90,30 +91,30 @@ impl ProposerSettings {
 /// Why a command has no reply. A refusal by `apply` is a reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeFailure {
-    /// Too many commands wait here; nothing was proposed. Try again later.
+    /// The queue is full; nothing was proposed. Retry later.
     #[error(
         "{COMMANDS_WAITING_MAX} commands are waiting for the log, which is the limit; retry later"
     )]
     Busy,
-    /// The command is larger than a log entry; nothing was proposed, and a repeat is of no use.
+    /// The command is too large, or the leader rejected the request. Do not retry.
     #[error("{0}")]
     Refused(String),
-    /// No leader took the command before the deadline; nothing was applied. Try again later.
+    /// No leader accepted the command before the deadline; nothing was applied. Retry later.
     #[error("no leader accepted the command in time; a majority of the voters may be down")]
     Unavailable,
-    /// The command may be applied or not. Repeat it with the same ids, or look.
+    /// The command may have been applied. Retry with the same ids, or read the state.
     #[error("the outcome is unknown: {0}; try again with the same id")]
     Unknown(String),
-    /// This peer is stopping or has failed; nothing was applied through it. Ask another peer.
+    /// This node is stopping or has failed; nothing was applied. Use another node.
     #[error("this node no longer accepts commands: {0}")]
     Stopped(String),
 }
 
-/// The way into the log. Clones share one queue.
+/// A handle for proposing commands. Clones share one queue.
 #[derive(Clone)]
 pub struct Proposer {
-    asks: mpsc::Sender<Ask>,
-    together: Arc<Semaphore>,
+    queue: mpsc::Sender<Proposal>,
+    bulk_permits: Arc<Semaphore>,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
     view: ViewHandle,
@@ -122,9 +123,9 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    /// Starts the proposer's loop; it runs until `shutdown`. Join the handle afterwards.
+    /// Starts the proposer's loop, which runs until `shutdown`. Join the handle afterwards.
     ///
-    /// Cancel it after the supervisor was joined, which still proposes while it drains.
+    /// Cancel it only after joining the supervisor, which still proposes while it drains.
     pub fn spawn(
         parts: ProposerParts,
         settings: ProposerSettings,
@@ -133,26 +134,28 @@ impl Proposer {
         Proposer::spawn_after(std::future::ready(()), parts, settings, shutdown)
     }
 
-    /// The same; until `begin`, commands are held as they are without a leader.
+    /// Like [`Proposer::spawn`], but commands stay queued until `begin` completes.
     pub fn spawn_after(
         begin: impl Future<Output = ()> + Send + 'static,
         parts: ProposerParts,
         settings: ProposerSettings,
         shutdown: CancellationToken,
     ) -> (Proposer, JoinHandle<()>) {
-        let (asks, waiting) = mpsc::channel(COMMANDS_WAITING_MAX);
+        let (queue, waiting) = mpsc::channel(COMMANDS_WAITING_MAX);
         let (clock, entropy) = (parts.clock.clone(), parts.entropy.clone());
         let view = parts.log.view_handle();
         let deadline = settings.deadline;
-        let carrier = Arc::new(Carrier::new(parts, settings));
-        let running = run(waiting, clock.clone(), carrier, shutdown.clone());
+        let forwarder = Arc::new(Forwarder::new(parts, settings));
+
+        let running = run(waiting, clock.clone(), forwarder, shutdown.clone());
         let task = tasks::spawn(async move {
             shutdown.run_until_cancelled(begin).await;
             running.await;
         });
-        let together = Arc::new(Semaphore::new(TOGETHER_MAX));
+
+        let bulk_permits = Arc::new(Semaphore::new(BULK_COMMANDS_MAX));
         let accept_times = Arc::default();
-        (Proposer { asks, together, clock, entropy, view, deadline, accept_times }, task)
+        (Proposer { queue, bulk_permits, clock, entropy, view, deadline, accept_times }, task)
     }
 
     /// Returns the times that this node took to accept requests. Clones share them.
@@ -168,15 +171,14 @@ impl Proposer {
         self.propose_within(command, self.deadline).await
     }
 
-    /// Proposes a command and returns its reply and the index of its entry. While there is no
-    /// leader the command is held; while its outcome is unknown it is repeated, but for
-    /// AllocateNode.
+    /// Proposes a command and returns its log index and reply. Waits while there is no leader, and
+    /// retries after an unknown outcome, except for `AllocateNode`.
     ///
     /// # Errors
     /// - [`ProposeFailure::Busy`], [`ProposeFailure::Unavailable`], [`ProposeFailure::Stopped`]:
     ///   nothing was applied.
     /// - [`ProposeFailure::Refused`]: nothing was applied, and never will be.
-    /// - [`ProposeFailure::Unknown`]: repeat it with the same ids.
+    /// - [`ProposeFailure::Unknown`]: retry with the same ids.
     ///
     /// # Cancel safety
     /// The command may be applied after the future was dropped.
@@ -185,25 +187,25 @@ impl Proposer {
         command: Command,
         within: Duration,
     ) -> Result<(LogIndex, Reply), ProposeFailure> {
-        let (ask, answer) = self.ask(command, within)?;
-        self.asks.try_send(ask).map_err(|error| match error {
+        let (proposal, pending) = self.prepare(command, within)?;
+        self.queue.try_send(proposal).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => ProposeFailure::Busy,
             mpsc::error::TrySendError::Closed(_) => stopping(),
         })?;
-        answer.by(self.clock.sleep(within), within).await
+        pending.wait(self.clock.sleep(within), within).await
     }
 
-    /// Proposes many commands and returns an outcome for each, in their order. They share entries
-    /// as their size allows; each is accepted or refused on its own.
+    /// Proposes several commands and returns their outcomes in order. They share entries as their
+    /// size allows; each is accepted or refused on its own.
     ///
-    /// So many commands go at a time, and further calls wait, so that they do not crowd out commands
-    /// that come alone.
+    /// A call waits while too many such commands are in flight, so that single ones are not
+    /// starved.
     ///
     /// # Errors
-    /// Of each as [`Proposer::propose_within`], but for [`ProposeFailure::Busy`].
+    /// Per command, as [`Proposer::propose_within`], but never [`ProposeFailure::Busy`].
     ///
     /// # Panics
-    /// Above [`COMMANDS_TOGETHER_MAX`] commands.
+    /// If there are more than [`COMMANDS_TOGETHER_MAX`] commands.
     ///
     /// # Cancel safety
     /// Any of them may be applied after the future was dropped.
@@ -214,36 +216,45 @@ impl Proposer {
     ) -> Vec<Result<(LogIndex, Reply), ProposeFailure>> {
         assert!(commands.len() <= COMMANDS_TOGETHER_MAX, "the caller splits what is more");
         let count = u32::try_from(commands.len()).expect("checked above");
-        let late = self.clock.sleep(within).shared();
+
+        let timeout = self.clock.sleep(within).shared();
         let _permits = tokio::select! {
             biased;
-            permits = self.together.acquire_many(count) => permits,
-            () = late.clone() => {
+            permits = self.bulk_permits.acquire_many(count) => permits,
+            () = timeout.clone() => {
                 return commands.iter().map(|_| Err(ProposeFailure::Unavailable)).collect();
             }
         };
-        let mut asked = Vec::with_capacity(commands.len());
+
+        let mut queued = Vec::with_capacity(commands.len());
         for command in commands {
-            asked.push(match self.ask(command, within) {
-                Ok((ask, answer)) => tokio::select! {
+            queued.push(match self.prepare(command, within) {
+                Ok((proposal, pending)) => tokio::select! {
                     biased;
-                    sent = self.asks.send(ask) => sent.map(|()| answer).map_err(|_| stopping()),
-                    () = late.clone() => Err(ProposeFailure::Unavailable),
+                    sent = self.queue.send(proposal) => {
+                        sent.map(|()| pending).map_err(|_| stopping())
+                    }
+                    () = timeout.clone() => Err(ProposeFailure::Unavailable),
                 },
                 Err(failure) => Err(failure),
             });
         }
-        let mut outcomes = Vec::with_capacity(asked.len());
-        for asked in asked {
-            outcomes.push(match asked {
-                Ok(answer) => answer.by(late.clone(), within).await,
+
+        let mut outcomes = Vec::with_capacity(queued.len());
+        for pending in queued {
+            outcomes.push(match pending {
+                Ok(pending) => pending.wait(timeout.clone(), within).await,
                 Err(failure) => Err(failure),
             });
         }
         outcomes
     }
 
-    fn ask(&self, command: Command, within: Duration) -> Result<(Ask, Answer), ProposeFailure> {
+    fn prepare(
+        &self,
+        command: Command,
+        within: Duration,
+    ) -> Result<(Proposal, PendingReply), ProposeFailure> {
         let command = self.identify(command);
         let bytes = bytes_of(&command);
         if bytes > ENTRY_BYTES_MAX {
@@ -251,14 +262,16 @@ impl Proposer {
                 "the request has {bytes} bytes, at most {ENTRY_BYTES_MAX} fit into a log entry"
             )));
         }
-        let doubtful = Arc::new(AtomicBool::new(false));
-        let (answer, answered) = oneshot::channel();
+
+        let may_be_applied = Arc::new(AtomicBool::new(false));
+        let (reply, receiver) = oneshot::channel();
         let deadline = self.clock.now() + within;
-        let ask = Ask { command, bytes, deadline, doubtful: doubtful.clone(), answer };
-        Ok((ask, Answer { doubtful, answered }))
+        let proposal =
+            Proposal { command, bytes, deadline, may_be_applied: may_be_applied.clone(), reply };
+        Ok((proposal, PendingReply { may_be_applied, receiver }))
     }
 
-    /// Gives a command its request id, once every node can decode that.
+    /// Gives a command a request id, if the feature level shows that every node can decode it.
     fn identify(&self, command: Command) -> Command {
         let View { state, applied } = self.view.get();
         if state.features() < RECORDED_FACTS || FeatureBug::ResendRefused.is_on() {
@@ -277,55 +290,55 @@ impl Proposer {
     }
 }
 
-/// One command with its way back.
+/// A queued command and the channel for its reply.
 #[derive(Debug)]
-struct Ask {
+struct Proposal {
     command: Command,
     bytes: usize,
-    // Of the port's monotonic clock. The caller judges it; here it bounds an attempt.
+    // On the monotonic clock. The caller enforces it; the forwarder uses it to limit an attempt.
     deadline: Duration,
-    // Some attempt may have been applied.
-    doubtful: Arc<AtomicBool>,
-    answer: oneshot::Sender<Result<(LogIndex, Reply), ProposeFailure>>,
+    // Set while an attempt is in flight, and permanently after an unknown outcome.
+    may_be_applied: Arc<AtomicBool>,
+    reply: oneshot::Sender<Result<(LogIndex, Reply), ProposeFailure>>,
 }
 
-/// Where the outcome of a command comes.
-struct Answer {
-    doubtful: Arc<AtomicBool>,
-    answered: oneshot::Receiver<Outcome>,
+/// The caller's side of a [`Proposal`].
+struct PendingReply {
+    may_be_applied: Arc<AtomicBool>,
+    receiver: oneshot::Receiver<Outcome>,
 }
 
 type Outcome = Result<(LogIndex, Reply), ProposeFailure>;
 
-impl Answer {
-    /// Waits for the outcome, but for no longer than `late` does.
-    async fn by(mut self, late: impl Future<Output = ()>, within: Duration) -> Outcome {
+impl PendingReply {
+    /// Waits for the outcome until `timeout` completes.
+    async fn wait(mut self, timeout: impl Future<Output = ()>, within: Duration) -> Outcome {
         tokio::select! {
             biased;
-            result = &mut self.answered => self.came(result),
-            () = late => Err(self.missed(within)),
+            result = &mut self.receiver => self.received(result),
+            () = timeout => Err(self.timed_out(within)),
         }
     }
 
-    fn came(&self, result: Result<Outcome, oneshot::error::RecvError>) -> Outcome {
+    fn received(&self, result: Result<Outcome, oneshot::error::RecvError>) -> Outcome {
         match result {
             Ok(outcome) => outcome,
-            Err(_) if self.is_doubtful() => {
+            Err(_) if self.may_be_applied() => {
                 Err(ProposeFailure::Unknown("this node is shutting down".to_owned()))
             }
             Err(_) => Err(stopping()),
         }
     }
 
-    fn missed(&self, within: Duration) -> ProposeFailure {
-        match self.is_doubtful() {
+    fn timed_out(&self, within: Duration) -> ProposeFailure {
+        match self.may_be_applied() {
             true => ProposeFailure::Unknown(format!("no response within {within:?}")),
             false => ProposeFailure::Unavailable,
         }
     }
 
-    fn is_doubtful(&self) -> bool {
-        self.doubtful.load(Ordering::SeqCst)
+    fn may_be_applied(&self) -> bool {
+        self.may_be_applied.load(Ordering::SeqCst)
     }
 }
 
@@ -333,57 +346,60 @@ fn stopping() -> ProposeFailure {
     ProposeFailure::Stopped("it is shutting down".to_owned())
 }
 
-/// The event loop: gathers, and lets carriers go.
+/// The event loop: batches proposals and spawns a forwarding task for each batch.
 async fn run(
-    mut waiting: mpsc::Receiver<Ask>,
+    mut waiting: mpsc::Receiver<Proposal>,
     clock: Arc<dyn Clock>,
-    carrier: Arc<Carrier>,
+    forwarder: Arc<Forwarder>,
     shutdown: CancellationToken,
 ) {
     let mut batcher = Batcher::default();
-    // Dropping the set at the end aborts its carriers, and with them their callers' wait.
-    let mut carriers = JoinSet::new();
+    // Aborting these tasks drops their reply channels, which wakes the callers.
+    let mut in_flight = JoinSet::new();
+
     loop {
         let wait = match batcher.next(clock.now()) {
             Next::Send(batch) => {
-                carriers.spawn(tasks::joined(carrier.clone().carry(batch)));
+                in_flight.spawn(tasks::joined(forwarder.clone().send(batch)));
                 continue;
             }
             Next::Wait(wait) => wait,
         };
+
         tokio::select! {
             biased;
             () = shutdown.cancelled() => break,
-            Some(landed) = carriers.join_next() => {
-                if let Err(error) = landed {
+            Some(finished) = in_flight.join_next() => {
+                if let Err(error) = finished {
                     tracing::error!(%error, "the task that sent the proposal failed");
                 }
                 batcher.landed();
             }
-            ask = waiting.recv(), if batcher.has_room() => {
-                let Some(ask) = ask else { break };
-                take(&mut batcher, ask, clock.now());
-                // Whatever has come at the same time goes along.
-                while batcher.has_room() && let Ok(ask) = waiting.try_recv() {
-                    take(&mut batcher, ask, clock.now());
+            proposal = waiting.recv(), if batcher.has_room() => {
+                let Some(proposal) = proposal else { break };
+                enqueue(&mut batcher, proposal, clock.now());
+                // Add proposals that are already queued to the same batch.
+                while batcher.has_room() && let Ok(proposal) = waiting.try_recv() {
+                    enqueue(&mut batcher, proposal, clock.now());
                 }
             }
             () = clock.sleep(wait.unwrap_or_default()), if wait.is_some() => {}
         }
     }
-    carriers.shutdown().await;
+
+    in_flight.shutdown().await;
 }
 
-fn take(batcher: &mut Batcher<Ask>, ask: Ask, now: Duration) {
-    let bytes = ask.bytes;
-    batcher.push(ask, bytes, now);
+fn enqueue(batcher: &mut Batcher<Proposal>, proposal: Proposal, now: Duration) {
+    let bytes = proposal.bytes;
+    batcher.push(proposal, bytes, now);
 }
 
-/// Returns an upper bound of a command's bytes in an entry.
+/// Returns an upper bound on a command's encoded size in an entry.
 fn bytes_of(command: &Command) -> usize {
     /// Covers the entry's framing, and a submission's tags and numbers at their longest.
     const FIXED: usize = 128;
-    /// For a caller, or a request id.
+    /// Covers a caller or a request id.
     const WRAPPER: usize = 40;
 
     match command {

@@ -7,27 +7,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Orders commands for the whole cluster and applies them here.
+/// Orders commands for the whole cluster and applies them on this node.
 pub trait Log: Send + Sync + 'static {
-    /// Appends one entry of commands and waits until it is applied here; only the leader can.
+    /// Appends one entry of commands and waits until it is applied locally. Leader only.
     ///
-    /// When it returns, [`Log::view`] shows the entry. It waits for a quorum for as long as it takes: the caller sets
-    /// the deadline by dropping the future, and the outcome is then unknown.
+    /// On success, [`Log::view`] includes the entry. There is no timeout: the caller enforces one
+    /// by dropping the future, and the outcome is then unknown.
     ///
     /// # Errors
-    /// - [`ProposeError::NotLeader`]: nothing was appended; ask the leader it names, or wait for one.
+    /// - [`ProposeError::NotLeader`]: nothing was appended; retry on the leader, or wait for one.
     /// - [`ProposeError::Refused`]: nothing was appended; the entry is empty or too large.
-    /// - [`ProposeError::Unknown`]: it may be applied or not; propose the same ids again.
-    /// - [`ProposeError::Stopped`]: this node takes no part any more; the outcome is unknown too.
+    /// - [`ProposeError::Unknown`]: it may have been applied; retry with the same ids.
+    /// - [`ProposeError::Stopped`]: this node has stopped; the outcome is also unknown.
     ///
     /// # Cancel safety
-    /// Dropping the future does not take the entry back: it may still be applied.
+    /// The entry may still be applied after the future is dropped.
     fn propose(&self, commands: Vec<Command>) -> BoxFuture<'_, Result<Proposed, ProposeError>>;
 
-    /// Watches the node's part in the cluster. Whatever a status counts as applied, the view shows already.
+    /// Watches the node's Raft status. The view already includes what a status reports as applied.
     fn status(&self) -> watch::Receiver<RaftStatus>;
 
-    /// Watches the applied state. A reader that is slow sees the newest one only.
+    /// Watches the applied state. A slow reader sees only the newest one.
     fn view(&self) -> watch::Receiver<View>;
 
     /// Returns [`Log::view`] as a handle, whose readers cannot deadlock.
@@ -35,27 +35,27 @@ pub trait Log: Send + Sync + 'static {
         self.view().into()
     }
 
-    /// Asks for the read index: whatever anybody was told of before the question is in an entry at or below it. A leader
-    /// knows it once a quorum has confirmed that it leads.
+    /// Returns the index for a linearizable read (Raft's ReadIndex), once a quorum has confirmed
+    /// the leadership. Every write acknowledged before the call is at or below it.
     ///
     /// # Errors
-    /// Why this node does not know it: it does not lead, or may lead no more.
+    /// If this node is not the leader, or cannot confirm that it still is.
     fn read_index(&self) -> BoxFuture<'_, Result<LogIndex, String>>;
 
-    /// Says whom the leader would give work to now; nobody once it leads no more. A job that is accepted while nothing
-    /// waits may then be given to one of them by the entry that accepts it.
+    /// Sets the workers to which the leader may assign jobs; empty once it no longer leads. If no
+    /// job is queued, the entry that accepts a job may also assign it to one of them.
     fn trust(&self, workers: &BTreeSet<NodeId>) {
-        // A log that makes no such entries leaves it to the scheduler.
+        // By default, all assignments are left to the scheduler.
         let _ = workers;
     }
 
-    /// Returns what this node has found out about faults of the consensus.
+    /// Returns the consensus faults that this node has detected.
     fn diagnosis(&self) -> Diagnosis {
         Diagnosis::default()
     }
 }
 
-/// Faults of the consensus that a [`RaftStatus`] does not show.
+/// Consensus faults that a [`RaftStatus`] does not show.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Diagnosis {
@@ -65,32 +65,32 @@ pub struct Diagnosis {
     pub clone: Option<String>,
     /// The slowest voter and its round trip, if too few are fast enough for the heartbeat timeout.
     pub slow_voter: Option<(NodeId, Duration)>,
-    /// Why this empty node founds no cluster yet.
+    /// Why this empty node delays the bootstrap.
     pub founding_delay: Option<String>,
 }
 
 /// An entry that was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposed {
-    /// Its place in the log.
+    /// Its log index.
     pub log_index: LogIndex,
-    /// One for each command, in their order.
+    /// One reply per command, in order.
     pub replies: Vec<Reply>,
 }
 
-/// Why an entry was not applied, as far as is known.
+/// Why a proposal has no replies.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Another node leads, or none does.
+    /// This node is not the leader.
     #[error("this node is not the leader{}", leader_hint(.leader))]
     NotLeader {
-        /// Who leads and where it listens, as far as this node knows.
+        /// The leader and its address, if known.
         leader: Option<(NodeId, String)>,
     },
-    /// The entry breaks a limit.
+    /// The entry is empty or exceeds a limit.
     #[error("{0}")]
     Refused(String),
-    /// The outcome is unknown: propose again with the same ids.
+    /// The outcome is unknown: retry with the same ids.
     #[error("the outcome is unknown: {0}; propose the same ids again")]
     Unknown(String),
     /// The node stopped; the outcome is unknown.
@@ -98,40 +98,40 @@ pub enum ProposeError {
     Stopped(String),
 }
 
-/// A node's part in the cluster.
+/// A node's Raft status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftStatus {
     /// This node.
     pub node: NodeId,
-    /// Who leads, as far as this node knows.
+    /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// This node leads and has applied the first entry of its leadership, so that its view is current.
+    /// This node leads and has applied its first entry as leader, so its view is current.
     pub is_leader: bool,
-    /// The election that this node knows of. Several leaders may share a term; never fence by it.
+    /// The current term. Several leaders may share a term, so never use it as a fencing token.
     pub term: u64,
-    /// Index of the last entry here.
+    /// The index of the last local entry.
     pub last_log: LogIndex,
-    /// Index up to which entries are agreed upon, as far as this node knows.
+    /// The highest commit index that this node knows.
     pub committed: LogIndex,
-    /// Index of the last entry that was applied here.
+    /// The index of the last entry applied locally.
     pub applied: LogIndex,
-    /// Index up to which the log is in the newest snapshot here; 0 before the first.
+    /// The last index in the newest local snapshot; 0 before the first.
     pub snapshot: LogIndex,
-    /// Members that vote. During a change of members those of either configuration.
+    /// The voters; during a membership change, those of both configurations.
     pub voters: BTreeSet<NodeId>,
-    /// Members that only follow.
+    /// Members that replicate without voting.
     pub learners: BTreeSet<NodeId>,
-    /// This node has a vote, or had one before it was taken.
+    /// This node is or was a voter.
     pub has_voted: bool,
-    /// Where each member listens.
+    /// Each member's address.
     pub addresses: BTreeMap<NodeId, String>,
-    /// How far each member has come; empty where this node does not lead.
+    /// Each member's match index; empty unless this node leads.
     pub matched: BTreeMap<NodeId, LogIndex>,
-    /// Members on whose machines nobody listens, as the leader's heartbeats find out; empty where this node does not lead.
+    /// Members that refuse connections for heartbeats; empty unless this node leads.
     pub refusing: BTreeSet<NodeId>,
-    /// This node leads and a quorum answered within the longest election timeout.
+    /// This node leads, and a quorum responded within the longest election timeout.
     pub quorum_acked: bool,
-    /// Why this node takes no part any more; it comes back with a restart only.
+    /// Why this node has stopped participating. Only a restart brings it back.
     pub stopped: Option<String>,
 }
 
@@ -143,7 +143,7 @@ impl RaftStatus {
         self.stopped.is_none() && self.leader.is_some_and(is_led)
     }
 
-    /// Whether what this node sees is what is agreed upon.
+    /// Whether this node has a leader and has applied every entry that it knows is committed.
     #[must_use]
     pub fn follows_closely(&self) -> bool {
         self.leader.is_some() && self.stopped.is_none() && self.applied >= self.committed
@@ -151,7 +151,7 @@ impl RaftStatus {
 }
 
 impl Default for RaftStatus {
-    /// Makes the status of nobody, before anything is known.
+    /// Returns an empty status, with the invalid node id 0.
     fn default() -> RaftStatus {
         RaftStatus {
             node: NodeId(0),

@@ -1,25 +1,25 @@
 //! The port for Raft membership changes.
 //!
-//! Owns the port that `PeerService` calls and the Raft node implements. Works on the leader only.
+//! `PeerService` calls it, and the Raft node implements it. It works only on the leader.
 
 use atelier_state::roster::NodeId;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
 
-/// A change of the membership, or of who leads.
+/// A membership change or a leadership transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Lets a node at an address replicate the log.
+    /// Adds a learner at an address.
     AddLearner(NodeId, String),
-    /// Gives a learner a vote.
+    /// Makes a learner a voter.
     Promote(NodeId),
-    /// Takes a node out.
+    /// Removes a member.
     Remove(NodeId),
-    /// Takes a voter's vote.
+    /// Makes a voter a learner.
     Demote(NodeId),
-    /// Who leaves, and who comes.
+    /// Replaces the first node with the second.
     Replace(NodeId, NodeId),
-    /// To whom, else to whoever has come furthest beside those who should not lead.
+    /// Transfers leadership to a node, or else to the most up-to-date voter, avoiding the set.
     Transfer(Option<NodeId>, BTreeSet<NodeId>),
 }
 
@@ -52,54 +52,54 @@ impl Guards {
     }
 }
 
-/// Changes who replicates and who votes.
+/// Changes the voters and learners.
 pub trait Members: Send + Sync + 'static {
-    /// Makes sure that the voters who answer are enough to agree upon a change, and upon anything after it.
+    /// Checks that a quorum of the voters responds, both before and after a change.
     ///
     /// # Errors
-    /// [`MembersError::Refused`] with the numbers.
+    /// [`MembersError::Refused`], with the number of voters that respond.
     fn check_quorum(
         &self,
         leaves: Option<NodeId>,
         comes: Option<NodeId>,
     ) -> BoxFuture<'_, Result<(), MembersError>>;
 
-    /// Lets a node replicate the log without a vote.
+    /// Adds a learner, which replicates the log but does not vote.
     ///
     /// # Errors
-    /// As [`MembersError`] tells.
+    /// See [`MembersError`].
     fn add_learner(&self, node: NodeId, address: String)
     -> BoxFuture<'_, Result<(), MembersError>>;
 
-    /// Gives a learner that has caught up a vote.
+    /// Promotes a learner that has caught up to a voter.
     ///
     /// # Errors
-    /// As [`MembersError`] tells.
+    /// See [`MembersError`].
     fn promote(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembersError>>;
 
-    /// Takes a node out of the membership.
+    /// Removes a member.
     ///
     /// # Errors
-    /// As [`MembersError`] tells.
+    /// See [`MembersError`].
     fn remove(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembersError>>;
 
-    /// Takes a voter's vote away and lets it go on as a learner.
+    /// Demotes a voter to a learner.
     ///
     /// # Errors
-    /// As [`MembersError`] tells.
+    /// See [`MembersError`].
     fn demote(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembersError>>;
 
-    /// Puts a learner that has caught up into a voter's place, by one change.
+    /// Replaces a voter with a learner that has caught up, in one change.
     ///
     /// # Errors
-    /// As [`MembersError`] tells.
+    /// See [`MembersError`].
     fn replace(&self, leaves: NodeId, comes: NodeId) -> BoxFuture<'_, Result<(), MembersError>>;
 
-    /// Hands the lead to a voter, or to whoever has come furthest beside those who are avoided, and waits until it
-    /// leads.
+    /// Transfers leadership and waits until the target leads. The default target is the most
+    /// up-to-date voter, preferably not in `avoided`.
     ///
     /// # Errors
-    /// As [`MembersError`] tells.
+    /// See [`MembersError`].
     fn transfer(
         &self,
         to: Option<NodeId>,
@@ -123,6 +123,7 @@ pub trait Members: Send + Sync + 'static {
             if guards.needs_quorum && (leaves, comes) != (None, None) {
                 self.check_quorum(leaves, comes).await?;
             }
+
             match change {
                 Change::AddLearner(node, address) => self.add_learner(node, address).await,
                 Change::Promote(node) => self.promote(node).await,
@@ -136,8 +137,8 @@ pub trait Members: Send + Sync + 'static {
 }
 
 impl dyn Members {
-    /// Makes a change. Unless it is forced, it is refused if too few voters respond: it would wait in
-    /// the log, and every later write behind it.
+    /// Makes a change. Unless forced, it is refused if too few voters respond: it would stay
+    /// uncommitted and block every later write.
     ///
     /// # Errors
     /// See [`MembersError`].
@@ -149,19 +150,19 @@ impl dyn Members {
 /// Why the membership was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembersError {
-    /// Another node leads; ask it.
+    /// This node is not the leader; retry on the leader.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Who leads, where known, and where it listens.
+        /// The leader and its address, if known.
         leader: Option<(NodeId, String)>,
     },
-    /// The change cannot be made now; the text says what was expected and what is.
+    /// The change cannot be made now; the text says why.
     #[error("{0}")]
     Refused(String),
-    /// The newcomer has not come far enough; ask again when it has.
+    /// The learner lags too far; retry when it has caught up.
     #[error("{0}")]
     Behind(String),
-    /// The change may or may not take place; look at the membership before a repeat.
+    /// The change may still take effect; check the membership before a retry.
     #[error("outcome unknown: {0}")]
     Unknown(String),
 }

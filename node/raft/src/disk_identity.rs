@@ -1,21 +1,21 @@
 //! Records each member's disk identity, and detects a replaced or emptied disk.
 //!
-//! A node whose disk was emptied has forgotten whom it promised its vote and which entries it said were durable. If
-//! it took part again under its old id, a majority could agree on something else than before. So each directory has
-//! an id of its own, drawn when it is made, and the membership names it beside the address:
+//! A node whose disk was emptied has lost its vote and the entries that it acknowledged. If it
+//! rejoined under its old id, a majority could overturn a committed decision. So each data
+//! directory gets a random id when it is created, and the membership stores it with the address:
 //!
 //! ```text
-//!   membership: 2 → http://host:7861#disk ──► every request to node 2 says which disk it is meant for
-//!                                               └─► a node with another disk refuses: no vote, no append
+//!   membership: 2 → http://host:7861#disk ──► every request to node 2 names the expected disk
+//!                                               └─► another disk rejects it: no vote, no append
 //! ```
 //!
-//! A node that is empty and is asked as a member with another disk was emptied; it takes no part any more and says
-//! so. The same disk may have gone back in time: an older copy of the directory was put into its place, or it dropped
-//! what it had said was written. A leader's heartbeat names the newest entry that the node acknowledged to it, and a
-//! node that does not hold that entry takes no part any more, with this start and every later one.
+//! An empty node that gets a request for another disk was emptied; it stops and reports that. A
+//! disk can also be rolled back, by restoring an older copy or by losing acknowledged writes. A
+//! heartbeat names the newest entry that the node acknowledged to that leader. A node that lacks
+//! this entry stops, and refuses to start again.
 //!
-//! A learner has no vote to forget, so its disk is asked for when it is promoted. Members that an earlier version
-//! promoted have no disk in the membership, and are asked without one.
+//! A learner has no vote to lose, so its disk id is recorded on promotion. Members that an older
+//! version promoted have none, and requests to them name no disk.
 
 use super::codec::DecodeError;
 use super::network::MESSAGE_BYTES_MAX;
@@ -35,19 +35,19 @@ use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
-/// Metadata of a request that names the disk it is meant for.
+/// The gRPC metadata key for the expected disk id.
 const METADATA: &str = "atelier-disk";
-/// The longest wait for a node's answer which disk it has.
+/// The timeout of a request for a node's disk id.
 const ASK_MS: u64 = 1_000;
 /// How long a clone is reported. It retires at once, so it is seen only once.
 const CLONE_REPORTED: Duration = Duration::from_hours(24);
 
-/// This node's disk, and whether it turned out not to be what the cluster knows.
+/// This node's disk id, and the reason why the node must not participate, if any.
 #[derive(Clone)]
 pub(super) struct OwnDisk {
     pub(super) node: u64,
     pub(super) id: DiskId,
-    /// Tells this process from another one with a copy of the disk.
+    /// Distinguishes this process from one that runs on a copy of the disk.
     pub(super) process: Bytes,
     /// Where such a copy was last seen, and when.
     clone: Arc<Mutex<Option<(String, Instant)>>>,
@@ -57,16 +57,16 @@ pub(super) struct OwnDisk {
     marking: watch::Sender<()>,
 }
 
-/// What a node says of its disk.
+/// A node's report about its disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DiskReport {
-    /// Its id; none from a version that has none.
+    /// The disk id; `None` from a version without disk ids.
     pub(super) id: Option<DiskId>,
-    /// It has never taken part in anything.
+    /// The node has never been initialised.
     pub(super) blank: bool,
     /// The address in its configuration; empty from a version that does not report it.
     pub(super) address: String,
-    /// Its process; empty from a version that does not report it.
+    /// Its process id; empty from a version that does not report it.
     pub(super) process: Bytes,
     /// The log index of its membership, and the prober's address there.
     pub(super) prober_address: (u64, String),
@@ -100,7 +100,7 @@ impl OwnDisk {
         clone.filter(|(_, seen)| seen.elapsed() < CLONE_REPORTED).map(|(place, _)| place)
     }
 
-    /// Refuses a request that is meant for another disk.
+    /// Rejects a request for another disk. If this node is blank, it also stops.
     pub(super) fn check(
         &self,
         request: &MetadataMap,
@@ -111,6 +111,7 @@ impl OwnDisk {
         if expected == Some(self.id) {
             return Ok(());
         }
+
         if blank() {
             self.was_emptied("a member asked it for another disk");
         }
@@ -119,7 +120,7 @@ impl OwnDisk {
         Err(Status::failed_precondition(reason))
     }
 
-    /// Notes that this directory is new though the node is not.
+    /// Stops this node because its directory is new although its id is not. Returns the reason.
     pub(super) fn was_emptied(&self, seen: &str) -> String {
         let node = self.node;
         let reason = format!(
@@ -135,7 +136,7 @@ impl OwnDisk {
         self.unfit.get_or_init(|| reason);
     }
 
-    /// Notes that this directory lacks an entry that the node has acknowledged, here and on the disk.
+    /// Retires this node because its log lacks an entry that it has acknowledged.
     pub(super) fn went_back(&self, acknowledged: u64, last: u64) {
         let node = self.node;
         let reason = format!(
@@ -148,11 +149,12 @@ impl OwnDisk {
 
     /// Stops this node, and marks its directory so that it does not start again.
     pub(super) fn retire(&self, reason: String) {
-        // Before the reason is visible, since that can start a shutdown.
+        // Subscribe before the reason is visible, since that can start a shutdown.
         let marking = self.marking.subscribe();
         if self.unfit.set(reason.clone()).is_err() {
             return;
         }
+
         let store = self.store.clone();
         tasks::spawn(async move {
             let noted = tasks::blocking(move || identity::give_up(store.as_ref(), &reason)).await;
@@ -168,8 +170,8 @@ impl OwnDisk {
         self.marking.closed().await;
     }
 
-    /// Notes that the cluster writes what this version does not know. The directory is sound, and a later version goes
-    /// on with it.
+    /// Stops this node because it cannot decode the cluster's data. The directory stays valid for a
+    /// newer version.
     pub(super) fn is_outdated(&self, unknown: &DecodeError) {
         let (node, version) = (self.node, env!("CARGO_PKG_VERSION"));
         self.unfit.get_or_init(|| {
@@ -180,31 +182,31 @@ impl OwnDisk {
         });
     }
 
-    /// Says why this node takes no part; none while its disk is the one that it should be, as far as is known.
+    /// Returns why this node must not participate; `None` if no fault is known.
     pub(super) fn unfit(&self) -> Option<&String> {
         self.unfit.get()
     }
 }
 
-/// Which disk each member has, as far as this node has connected to it.
+/// The disk id of each member for which this node has created a client.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Disks(Arc<Mutex<BTreeMap<u64, DiskId>>>);
 
 impl Disks {
-    /// Notes what the membership says of a node.
+    /// Records a node's disk id from the membership.
     pub(super) fn learn(&self, node: u64, disk: Option<DiskId>) {
         if let Some(disk) = disk {
             self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, disk);
         }
     }
 
-    /// Says which disk a request to a node is meant for.
+    /// Returns the disk id that requests to a node must name.
     pub(super) fn of(&self, node: u64) -> Option<DiskId> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
     }
 }
 
-/// What the membership holds of a node.
+/// Formats a node's membership record: `address#disk`, or only the address.
 pub(super) fn member(address: &str, disk: Option<DiskId>) -> String {
     match disk {
         Some(disk) => format!("{address}#{disk}"),
@@ -212,17 +214,17 @@ pub(super) fn member(address: &str, disk: Option<DiskId>) -> String {
     }
 }
 
-/// The address in what the membership holds.
+/// Returns the address in a membership record.
 pub(super) fn address_of(member: &str) -> &str {
     member.split_once('#').map_or(member, |(address, _)| address)
 }
 
-/// The disk in what the membership holds.
+/// Returns the disk id in a membership record.
 pub(super) fn disk_of(member: &str) -> Option<DiskId> {
     member.split_once('#').and_then(|(_, disk)| disk.parse().ok())
 }
 
-/// Says which disk a request is meant for.
+/// Adds the expected disk id to a request.
 pub(super) fn mean<T>(request: &mut Request<T>, disk: Option<DiskId>) {
     if let Some(disk) = disk {
         let text = disk.to_string().parse().expect("hexadecimal digits are metadata");
@@ -230,10 +232,10 @@ pub(super) fn mean<T>(request: &mut Request<T>, disk: Option<DiskId>) {
     }
 }
 
-/// Asks a node which disk it has.
+/// Requests a node's disk report.
 ///
 /// # Errors
-/// Says why there is no answer.
+/// If the node is unreachable, rejects the request, or does not respond in time.
 ///
 /// # Cancel safety
 /// Changes nothing.
@@ -266,6 +268,7 @@ pub(super) async fn send_over(
 ) -> Result<DiskReport, Status> {
     let mut client = RaftClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let answer = tokio::time::timeout(timeout, client.disk(request)).await;
+
     match answer {
         Ok(Ok(reply)) => {
             let reply = reply.into_inner();
@@ -277,7 +280,7 @@ pub(super) async fn send_over(
                 prober_address: (reply.membership_index, reply.prober_address),
             })
         }
-        // A version that has no ids takes part as it always did.
+        // A version without disk ids participates unchecked.
         Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
             Ok(DiskReport { blank: true, ..DiskReport::default() })
         }

@@ -1,14 +1,16 @@
 //! Starts an election as soon as the leader's process has ended, without waiting for its lease.
 //!
-//! The lease keeps the others from electing while a leader is merely slow. One whose process has ended shows otherwise:
-//! its stream of entries breaks, and its machine refuses new connections. Whoever finds both lets the lease end here,
-//! and asks for votes; the voters take turns, lest they ask against one another, and whoever is asked looks for itself.
-//! A leader that is silent, as one without power or network is, shows neither, and keeps its lease.
+//! The lease prevents elections while a leader is merely slow. A leader whose process has exited
+//! shows two signs: its append stream breaks, and its host refuses connections. A follower that
+//! sees both expires the lease locally and campaigns. Voters campaign in turn to avoid split votes,
+//! and a pre-vote request makes its receiver probe the leader too. A leader that lost power or its
+//! network shows neither sign, and keeps its lease.
 //!
-//! The finding may be wrong, since a firewall refuses too. Then two nodes lead for a moment, as after any partition, and
-//! Raft lets one of them commit. So nothing may be believed of a lease: who reads asks a majority (`read_index`). The
-//! lease of a leader that turns out to live stays ended here until the next election, which openraft knows no way to take
-//! back: this node would miss it after one election timeout instead of two.
+//! The detection can be wrong, since a firewall also refuses connections. Two nodes then lead
+//! briefly, as after any partition, and Raft lets only one commit. So reads never rely on the
+//! lease; they confirm with a quorum (`Log::read_index`). openraft cannot restore an expired lease:
+//! if the leader is alive, this node times out after one election timeout instead of two, until the
+//! next election.
 
 use super::disk_identity;
 use super::network::refused;
@@ -24,34 +26,34 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tonic::Code;
 
-/// Nodes are numbered from 1.
+/// Not a valid node id: those start at 1.
 const NOBODY: u64 = 0;
-/// Looks at a leader that is doubted. It may be about to end: then it still accepts connections and drops them.
+/// Probes of a suspected leader. An exiting process still accepts connections, then drops them.
 const LOOKS_MAX: u32 = 20;
 const BETWEEN_LOOKS: Duration = Duration::from_millis(5);
-/// For an answer to one look; who is silent keeps its lease.
+/// The timeout of one probe. An unresponsive leader keeps its lease.
 const ANSWER_MAX: Duration = Duration::from_millis(250);
-/// Before the first voter asks: the others are finding out too.
+/// The delay before the first voter campaigns, so that the others detect the exit too.
 const FIRST_TURN: Duration = Duration::from_millis(10);
-/// By which each further voter asks later: the time for a vote to come.
+/// The extra delay of each further voter: enough for one vote request.
 const TURN: Duration = Duration::from_millis(50);
-/// Rounds of turns, which outlast the lease where others have not found out. Then openraft's timeouts decide.
+/// Campaign rounds, enough to outlast other voters' leases. Then openraft's timeouts take over.
 const ROUNDS_MAX: u32 = 5;
 
-/// Tells of reasons to doubt that the leader lives.
+/// Signals that the leader may have exited.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Doubts(Arc<Notify>);
 
-/// Raises a doubt when it is dropped.
+/// Raises the signal when dropped.
 pub(super) struct AtEnd(Doubts);
 
 impl Doubts {
-    /// Somebody else asks for votes.
+    /// Triggers a probe of the leader, for example on a pre-vote request.
     pub(super) fn raise(&self) {
         self.0.notify_one();
     }
 
-    /// For a stream of entries, which ends with its leader at the latest.
+    /// Returns a guard for an append stream, which ends at the latest when its leader exits.
     pub(super) fn at_end(&self) -> AtEnd {
         AtEnd(self.clone())
     }
@@ -63,7 +65,7 @@ impl Drop for AtEnd {
     }
 }
 
-/// What finds a leader dead and succeeds it.
+/// Detects that the leader has exited, and campaigns to replace it.
 pub(super) struct Succession {
     pub(super) raft: Raft,
     pub(super) options: RaftOptions,
@@ -74,7 +76,7 @@ pub(super) struct Succession {
 }
 
 impl Succession {
-    /// Watches until the node takes no part any more.
+    /// Runs until the node stops participating.
     pub(super) async fn watch(self) {
         let mut status = self.status.clone();
         loop {
@@ -83,6 +85,7 @@ impl Succession {
                 _ = status.wait_for(|status| status.stopped.is_some()) => return,
                 () = self.doubts.0.notified() => {}
             }
+
             let Some((vote, leader)) = self.followed() else { continue };
             if self.has_ended(leader).await {
                 self.succeed(vote, leader).await;
@@ -90,7 +93,7 @@ impl Succession {
         }
     }
 
-    /// Whom this node follows, and by which vote; none where it leads, or knows no leader.
+    /// Returns this node's vote and its leader; `None` if it leads or knows no leader.
     fn followed(&self) -> Option<(Vote, NodeId)> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -98,7 +101,8 @@ impl Succession {
         Some((metrics.vote, NodeId(leader)))
     }
 
-    /// How many voters ask before this one; none where it has no vote. Those come last who would hand the lead over.
+    /// Returns how many voters campaign before this one; `None` for a non-voter. Nodes that would
+    /// transfer leadership away come last.
     fn turn(&self, leader: NodeId) -> Option<u32> {
         let view = self.view.get();
         let status = self.status.borrow();
@@ -106,18 +110,20 @@ impl Succession {
             let unfit = view.state.node(*node).is_some_and(|it| it.witness || it.draining);
             (unfit, !view.state.is_in_active_region(*node), *node)
         };
+
         let others = status.voters.iter().filter(|node| **node != leader);
         let before = others.filter(|node| order(node) < order(&status.node)).count() as u32;
         status.voters.contains(&status.node).then_some(before)
     }
 
-    /// Whether nobody listens any more where a node did.
+    /// Returns whether the node's address refuses connections.
     async fn has_ended(&self, node: NodeId) -> bool {
         let Some(address) = self.status.borrow().addresses.get(&node).cloned() else {
             return false;
         };
+
         for _ in 0..LOOKS_MAX {
-            // Each look is a new connection.
+            // Each probe opens a new connection.
             let look =
                 disk_identity::ask(self.dial.as_ref(), &self.options.cluster, node.0, &address);
             match tokio::time::timeout(ANSWER_MAX, look).await {
@@ -130,7 +136,7 @@ impl Succession {
         false
     }
 
-    /// Lets the leader's lease end here, and asks for votes until somebody else leads.
+    /// Expires the leader's lease locally, and campaigns until the vote or the leader changes.
     async fn succeed(&self, vote: Vote, leader: NodeId) {
         let Some(turn) = self.turn(leader) else { return };
         let node = self.options.node.0;
@@ -139,9 +145,11 @@ impl Succession {
             leader = leader.0,
             "the leader's process has ended, and its lease with it"
         );
+
         let end = TransferLeaderRequest::new(vote, NOBODY, None);
-        // This and asking fail only where the node takes no part any more, which its status tells.
+        // This and `elect` fail only if the node has stopped, which its status reports.
         let _ = self.raft.handle_transfer_leader(end).await;
+
         let voters = self.status.borrow().voters.len() as u32;
         tokio::time::sleep(FIRST_TURN + TURN * turn).await;
         for _ in 0..ROUNDS_MAX {

@@ -1,4 +1,4 @@
-//! Founds a cluster.
+//! Bootstraps a cluster.
 
 use super::disk_identity::{self, DiskReport};
 use super::node::{Inner, RaftNode};
@@ -7,7 +7,7 @@ use openraft::errors::{Fatal, InitializeError, RaftError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Between two requests to a member that has not reported its disk.
+/// The retry interval for a member that has not reported its disk id.
 const ASK_AGAIN_MS: u64 = 200;
 
 /// Why a cluster was not initialised.
@@ -16,30 +16,31 @@ pub enum InitializeClusterError {
     /// This node is not among the members; initialise on one that is.
     #[error("node {0} is not among the members that it should initialise")]
     NotMember(NodeId),
-    /// The cluster was formed before, and this node has forgotten it. The text says what to do.
+    /// The cluster already exists, and this node has lost its data. The text says what to do.
     #[error("{0}")]
     Emptied(String),
-    /// This node takes no part any more.
+    /// This node has stopped participating.
     #[error("the node stopped participating: {0}")]
     Stopped(String),
 }
 
 impl RaftNode {
-    /// Forms a cluster of these voters. Once, on one node; where there is a cluster already, it does nothing.
+    /// Bootstraps a cluster of these voters. Call it on one node; it does nothing if that node is
+    /// already initialised.
     ///
-    /// It waits until each of them has answered, so that the membership names the disk of each, and so that a node
-    /// whose disk was emptied does not form a second cluster.
+    /// Waits for a response from every voter, so that the membership records each disk id, and a
+    /// node with an emptied disk cannot form a second cluster.
     ///
     /// # Errors
-    /// As the variants of [`InitializeClusterError`] say.
+    /// See [`InitializeClusterError`].
     ///
     /// # Cancel safety
-    /// Dropping the future leaves it open whether the cluster is formed; ask again.
+    /// If the future is dropped, the cluster may or may not be formed; call it again.
     pub async fn initialize(
         &self,
         members: BTreeMap<NodeId, String>,
     ) -> Result<(), InitializeClusterError> {
-        // Who leads may have found this node out first, and then it has stopped for that reason.
+        // The leader may have detected the emptied disk first, which stops this node.
         let stopped = |fatal: Fatal<_>| match self.inner.disk.unfit() {
             Some(reason) => InitializeClusterError::Emptied(reason.clone()),
             None => InitializeClusterError::Stopped(fatal.to_string()),
@@ -47,9 +48,10 @@ impl RaftNode {
         if self.inner.raft.is_initialized().await.map_err(stopped)? {
             return Ok(());
         }
+
         let members = self.with_disks(members).await?;
         match self.inner.raft.initialize(members).await {
-            // Another one was quicker.
+            // `NotAllowed`: the node was initialised concurrently.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(RaftError::APIError(InitializeError::NotInMembers(_))) => {
                 Err(InitializeClusterError::NotMember(self.inner.options.node))
@@ -61,22 +63,22 @@ impl RaftNode {
         }
     }
 
-    /// Keeps an empty node from founding or joining a cluster until it restarts. Its status has the reason.
+    /// Keeps an empty node out of any cluster until it restarts. Its status reports the reason.
     pub fn stay_out(&self, reason: String) {
         self.inner.disk.stay_out(reason);
     }
 
-    /// Reports why this empty node founds no cluster yet, or that it no longer waits.
+    /// Sets or clears the reason why this empty node delays the bootstrap.
     pub fn set_founding_delay(&self, reason: Option<String>) {
         self.inner.founding_delay.send_replace(reason);
     }
 
-    /// Says whether this node belongs to a cluster, or did; yes where it cannot tell.
+    /// Returns whether this node is or was in a cluster; true if that cannot be determined.
     pub async fn is_initialized(&self) -> bool {
         self.inner.raft.is_initialized().await.unwrap_or(true)
     }
 
-    /// Asks every member for its disk until all have answered.
+    /// Requests each member's disk id, and retries until all have responded.
     async fn with_disks(
         &self,
         members: BTreeMap<NodeId, String>,
@@ -84,6 +86,7 @@ impl RaftNode {
         let Inner { dial, disk: own, options, .. } = &*self.inner;
         let mut found = BTreeMap::new();
         let mut silent = BTreeSet::new();
+
         for (node, address) in members {
             let mut report =
                 Ok(DiskReport { id: Some(own.id), blank: true, ..DiskReport::default() });
@@ -91,6 +94,7 @@ impl RaftNode {
                 report =
                     disk_identity::ask(dial.as_ref(), &options.cluster, node.0, &address).await;
             }
+
             while let Err(silence) = report {
                 if silent.insert(node) {
                     let (node, at, reason) = (node.0, &address, silence.message());
@@ -103,6 +107,7 @@ impl RaftNode {
                 report =
                     disk_identity::ask(dial.as_ref(), &options.cluster, node.0, &address).await;
             }
+
             match report {
                 Ok(report) if report.blank => {
                     found.insert(node.0, disk_identity::member(&address, report.id));
@@ -113,6 +118,7 @@ impl RaftNode {
                 }
             }
         }
+
         Ok(found)
     }
 }

@@ -1,23 +1,23 @@
 //! Checks the invariants of a running node at each write.
 //!
-//! Checked in every build, since each check compares two numbers. One that is broken is a bug here or below: the write
-//! is refused, and the node takes no part any more and says why.
+//! The checks only compare two numbers, so every build has them. A violation is a bug here or in a
+//! lower layer: the write is refused, and the node stops and reports why.
 
 use super::types::{LogId, Vote};
 use std::cmp::Ordering;
 use std::fmt::Display;
 use std::io;
 
-/// How the reason begins for which such a node has stopped.
+/// The prefix of the stop reason after a violation.
 pub const BROKEN: &str = "an invariant of Raft is broken";
 
-/// Ends the reason if the cluster has lost entries that this node knows to be committed.
+/// The end of the stop reason if the cluster has lost entries that this node knows are committed.
 pub(super) const ONLY_COPY: &str = "the other voters have lost committed entries, probably because \
     one was restored from a snapshot or cloned. This data directory may hold the only copy of \
     acknowledged jobs, so do not delete it. To keep them, stop all nodes and run `atelier cluster \
     recover` here; to give them up, replace this node";
 
-/// A vote that was promised is never taken back: else two could win one term.
+/// Checks that the vote never decreases. Otherwise two candidates could win one election.
 pub(super) fn vote_rises(promised: Option<&Vote>, now: &Vote) -> io::Result<()> {
     match promised {
         Some(promised) if promised.partial_cmp(now) == Some(Ordering::Greater) => {
@@ -27,12 +27,13 @@ pub(super) fn vote_rises(promised: Option<&Vote>, now: &Vote) -> io::Result<()> 
     }
 }
 
-/// An entry comes behind the last one, from the same leader or a later one. What is replaced is cut off first.
+/// Checks that an entry follows the last one, from the same or a later leader. Conflicting entries
+/// are truncated first.
 pub(super) fn follows(last: Option<&LogId>, next: &LogId) -> io::Result<()> {
     rises("the log", last, next)
 }
 
-/// Nothing that is known to be committed is cut off.
+/// Checks that a truncation removes no committed entry.
 pub(super) fn keeps_committed(committed: Option<&LogId>, first_cut: u64) -> io::Result<()> {
     match committed {
         Some(committed) if first_cut <= committed.index() => broken(format!(
@@ -42,12 +43,12 @@ pub(super) fn keeps_committed(committed: Option<&LogId>, first_cut: u64) -> io::
     }
 }
 
-/// An entry is applied once, in the order of the log.
+/// Checks that entries are applied once, in log order.
 pub(super) fn applied_once(applied: Option<&LogId>, next: &LogId) -> io::Result<()> {
     rises("the state", applied, next)
 }
 
-/// A snapshot that comes from another node brings the state on, never back.
+/// Checks that a received snapshot does not move the state backwards.
 pub(super) fn brings_on(applied: Option<&LogId>, snapshot: Option<&LogId>) -> io::Result<()> {
     match (applied, snapshot) {
         (Some(applied), Some(snapshot)) if snapshot.index() >= applied.index() => Ok(()),

@@ -1,25 +1,26 @@
 //! The replicated log. This is the only crate that uses openraft.
 //!
 //! ```text
-//!                    loops ──► ports::Log ──► RaftNode ── members: who belongs to it
-//!                                               │ confluence: proposals that meet share an entry
-//!                                               │ succession: a leader that died is succeeded at once
-//!      the others ──► service ──► openraft ◄────┤──── status: metrics as a RaftStatus
-//!                                  │  │  │
-//!            network ◄─────────────┘  │  └──────► apply ──► State::apply ──► view
-//!               │                log_storage        │
-//!            ports::Dial              │          snapshots
-//!                                     └──► storage ◄┘
-//!            codec: protobuf ◄─► the types of all of them
+//!   ports::Log, ports::Members ──► RaftNode ─┬─ proposal_batcher: concurrent proposals, one entry
+//!                                            ├─ members: membership changes
+//!                                            ├─ heartbeats, fast_failover: failure detection
+//!        peers ──► service ──► openraft ◄────┴─ status: metrics as a RaftStatus
+//!                              │  │  │
+//!        network ◄─────────────┘  │  └──────► apply ──► State::apply ──► view
+//!           │                log_storage        │
+//!        ports::Dial              │          snapshots
+//!                                 └──► storage ◄┘
+//!        codec: the protobuf encoding for disk and wire
 //! ```
 //!
-//! It owns one node's part in Raft: its runtime, its log, its state machine, its connections. It must not know what a
-//! command means, who proposes and why. Invariants:
-//! - openraft's own encodings reach neither disk nor wire; `codec` says what does, and golden files guard it;
-//! - an entry is acknowledged when it is durable, and applied in the order of the log, once;
-//! - after a failure of the disk the node takes no part any more until it is restarted;
-//! - a node whose disk was emptied or exchanged neither votes nor appends under its old id;
-//! - nothing is fenced by a term: leader ids are openraft's default, and a term may have several leaders.
+//! It owns one node's Raft runtime, log, state machine and connections. It must not know who
+//! proposes a command, or why; only `eager_assign` adds commands of its own. Invariants:
+//! - Disk and wire use the formats of `codec`, never openraft's own. Golden files pin them.
+//! - An entry is acknowledged only when it is durable, and is applied once, in log order.
+//! - After a disk failure, the node stops participating until it is restarted.
+//! - A node whose disk was emptied or replaced neither votes nor appends under its old id.
+//! - A term is never a fencing token: with openraft's default leader ids, it may have several
+//!   leaders.
 
 #![forbid(unsafe_code)]
 

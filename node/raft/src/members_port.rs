@@ -94,7 +94,7 @@ impl Members for RaftNode {
                 Change::Remove(node) => {
                     let mut turn = checked_turn(self, leaves, comes, guards).await?;
                     match self.remove_in(&mut turn, node).await {
-                        // An attempt whose reply was lost has removed it.
+                        // An earlier attempt, whose reply was lost, has removed it.
                         Err(ChangeMembersError::UnknownNode(_)) => Ok(()),
                         removed => removed,
                     }
@@ -105,7 +105,7 @@ impl Members for RaftNode {
     }
 }
 
-/// Takes the turn to change votes, and checks the change while it holds that.
+/// Takes the membership lock, and checks the change while holding it.
 async fn checked_turn(
     raft: &RaftNode,
     leaves: Option<NodeId>,
@@ -120,6 +120,7 @@ async fn checked_turn(
     if let Some(node) = comes {
         check_permanent(raft, node)?;
     }
+
     let becomes_two = raft.voters_after(leaves, comes).is_some_and(|after| after.len() == 2);
     if guards.refuses_two_voters && becomes_two {
         return Err(MembersError::Refused(TWO_VOTERS.to_owned()));
@@ -130,7 +131,8 @@ async fn checked_turn(
     Ok(turn)
 }
 
-/// A worker of 0.2.0 is a learner until the leader has removed it. It was marked in the state first.
+/// Rejects an ephemeral worker. One of 0.2.0 is a learner until the leader removes it, but the
+/// state marks it as ephemeral first.
 fn check_permanent(raft: &RaftNode, node: NodeId) -> Result<(), MembersError> {
     if !raft.view_handle().state().is_ephemeral(node) {
         return Ok(());

@@ -1,11 +1,12 @@
 //! Implements openraft's network over tonic.
 //!
-//! Three connections go to each peer: votes and heartbeats, entries, snapshots. So a snapshot or a follower that
-//! stalls never holds up a heartbeat. Every call has a deadline. A peer that does not answer is `Unreachable`, which
-//! makes openraft wait before it tries again; every other failure is `Network`, tried again at once.
+//! Each peer has three connections: votes and heartbeats, entries, and snapshots. So a snapshot or
+//! a stalled follower never delays a heartbeat. Every request has a timeout. A peer that is
+//! unavailable or rejects this node is `Unreachable`, which makes openraft back off; any other
+//! failure is `Network`, and is retried at once.
 //!
-//! Entries travel on one long stream for each follower. A task of its own takes them from openraft and stops with
-//! the replies, since openraft shares what the request stream holds with the stream that comes after it.
+//! Entries use one long-lived stream per follower. A separate task reads them from openraft and is
+//! aborted with the replies, because openraft shares the request stream's state with the next one.
 
 use super::addresses::Addresses;
 use super::codec::{self, DecodeError, SnapshotHead, Target};
@@ -43,20 +44,20 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Request, Status};
 
-/// Bytes of one message, in both directions and on both sides. An append of 0.3.0 carries 4 MiB.
+/// The message size limit of both client and server. An append of 0.3.0 carries 4 MiB.
 pub(super) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Appends between openraft and the connection. Filled by replication; at the bound replication waits.
+/// Appends buffered between openraft and the connection. At the limit, replication waits.
 const APPENDS_WAITING_MAX: usize = 4;
-/// The longest time from an append to its reply, a slow disk included.
+/// The timeout for the reply to an append, allowing for a slow disk.
 const APPEND_REPLY_MS: u64 = 5_000;
-/// The longest time to open the stream of appends.
+/// The timeout for opening the append stream.
 const APPEND_OPEN_MS: u64 = 2_000;
-/// The lowest rate at which a follower installs a snapshot. It reports no progress meanwhile.
+/// The slowest assumed rate of installing a snapshot, during which a follower reports no progress.
 const INSTALL_BYTES_PER_SECOND: u64 = 2 * 1024 * 1024;
-/// Lines that are kept. Filled by members that come and go; at the bound all are dropped and made anew.
+/// Cached connections, which accumulate as members change. At the limit the cache is cleared.
 const LINES_MAX: usize = 256;
 
-/// Makes the connections to peers, and keeps the lines for those that openraft makes later.
+/// Creates the clients for peers, and caches their connections for reuse.
 pub(super) struct NetworkFactory {
     cluster: String,
     disks: Disks,
@@ -65,14 +66,14 @@ pub(super) struct NetworkFactory {
     lines: Arc<Lines>,
 }
 
-/// One peer. Votes go over the connection of heartbeats, whatever else this one is for.
+/// The client for one peer. Votes always use the heartbeat connection.
 pub(super) struct Network {
     target: Target,
-    // A node with another disk than this one refuses. It may be promoted, and so learned, after this was made.
+    // The expected disk ids. Shared, because a later promotion may add this peer's.
     disks: Disks,
     heard: Heard,
     purpose: Purpose,
-    // Where the peer was when this was made, and the connections to there.
+    // The peer's address when this client was created, and the connections to it.
     address: String,
     line: Result<Line, String>,
     election: Result<Line, String>,
@@ -121,6 +122,7 @@ impl Lines {
         if let Some(line) = open.get(&key) {
             return Ok(line.clone());
         }
+
         let line = self.dial.line(address, purpose).map_err(|error| error.to_string())?;
         if open.len() >= LINES_MAX {
             open.clear();
@@ -151,7 +153,7 @@ impl Network {
         self.line(purpose).map(client_over)
     }
 
-    /// Returns the connection for this network's purpose or for elections, at the peer's current address.
+    /// Returns the connection for `purpose`, at the peer's current address.
     fn line(&self, purpose: Purpose) -> Result<Line, RPCError<TypeConfig>> {
         let line = match self.addresses.other_than(self.target.to, &self.address) {
             Some(address) => self.lines.line(&address, purpose),
@@ -167,7 +169,7 @@ impl Network {
         request
     }
 
-    /// Puts the deadline on the wire too, so that the peer gives up with us.
+    /// Sends the timeout with the request, so that the peer also gives up.
     fn timed<T>(&self, message: T, deadline: Duration) -> Request<T> {
         let mut request = self.meant(message);
         request.set_timeout(deadline);
@@ -182,6 +184,7 @@ impl Network {
         let mut client = self.client(self.purpose)?;
         let mut request = codec::append_request_to_proto(&self.target, request);
         request.lacks_quorum = self.heard.lacks_quorum();
+
         let called = within(deadline, |deadline| async move {
             let reply = client.heartbeat(self.timed(request, deadline)).await;
             match &reply {
@@ -193,6 +196,7 @@ impl Network {
             }
             reply
         });
+
         let reply = called.await?;
         codec::append_reply_from_proto(reply.into_inner()).map_err(undecodable)
     }
@@ -205,9 +209,11 @@ impl Network {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let mut client = self.client(self.purpose)?;
-        // openraft waits inside its stream of requests after a failure. Without asking it first, a peer that
-        // refuses connections would be called again at once, for ever.
+
+        // After a failure, openraft backs off inside its request stream. Poll that first, or a peer
+        // that refuses connections would be retried in a busy loop.
         let Some(first) = input.next().await else { return Ok(Box::pin(stream::empty())) };
+
         let (sender, receiver) = mpsc::channel(APPENDS_WAITING_MAX);
         let (target, (counter, sent)) = (self.target.clone(), watch::channel(0));
         let pump = AbortOnDropHandle::new(tasks::spawn(async move {
@@ -219,6 +225,7 @@ impl Network {
                 }
             }
         }));
+
         let deadline = Duration::from_millis(APPEND_OPEN_MS);
         let requests = self.meant(ReceiverStream::new(receiver));
         let replies = within(deadline, |_| client.append(requests)).await?.into_inner();
@@ -249,7 +256,7 @@ fn client_over(line: Line) -> RaftClient<Line> {
 
 type AppendItem = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
-/// The replies to a stream of appends. Dropping them stops the requests.
+/// The replies of an append stream. Dropping them stops the requests.
 struct Replies {
     replies: tonic::Streaming<pb::AppendReply>,
     sent: watch::Receiver<u64>,
@@ -258,7 +265,7 @@ struct Replies {
 }
 
 impl Replies {
-    /// Gives the replies, and ends after the first that is not a success.
+    /// Yields the replies up to and including the first failure.
     fn into_stream(self) -> impl Stream<Item = AppendItem> {
         stream::unfold(Some(self), |this| async move {
             let mut this = this?;
@@ -277,6 +284,7 @@ impl Replies {
                 return Some(Err(NetworkError::from_string(reason).into()));
             }
         };
+
         self.received += 1;
         match reply {
             Ok(Some(reply)) => Some(codec::append_reply_from_proto(reply).map_err(undecodable)),
@@ -326,7 +334,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 let replies: BoxStream<'s, AppendItem> = self.append(input).await?;
                 return Ok(replies);
             }
-            // openraft sends one heartbeat a stream.
+
+            // openraft sends one heartbeat per stream.
             let Some(request) = input.next().await else {
                 let none: BoxStream<'s, AppendItem> = Box::pin(stream::empty());
                 return Ok(none);
@@ -345,8 +354,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
         self.vote_call(&request, control_timeout(&option), false).await
     }
 
-    // A failure must stay one: openraft counts only what the peer itself grants, and the default of this method
-    // grants without asking.
+    // A failure must stay an error, so that only the peer's own grant counts. The default
+    // implementation grants without sending a request.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
@@ -364,11 +373,12 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let transfer = Transfer::default();
         let mut client = client_over(transfer.over(self.line(self.purpose)?));
+
         let data = snapshot.snapshot;
         let bytes = data.len();
         let head = SnapshotHead { vote, meta: snapshot.meta, bytes };
         let head = codec::snapshot_head_to_proto(&self.target, &head);
-        // Nothing is read before there is a connection: a peer that is gone for good is asked again and again.
+        // The data is read only once connected, because a peer that is gone is retried forever.
         let chunks = self.meant(Chunks { head: Some(head), parts: data.parts() });
 
         let limit = option.soft_ttl() + Duration::from_secs(bytes / INSTALL_BYTES_PER_SECOND);
@@ -398,7 +408,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     }
 }
 
-/// A snapshot as it goes over the wire: its head, then its bytes.
+/// A snapshot on the wire: its header, then its data.
 struct Chunks {
     head: Option<pb::SnapshotChunk>,
     parts: futures_util::stream::BoxStream<'static, Bytes>,
@@ -435,7 +445,7 @@ where
 
 fn status_error(status: &Status) -> RPCError<TypeConfig> {
     match status.code() {
-        // Who refuses us will do so for a while: a node with another disk, or of another cluster.
+        // A rejection will persist: the node has another disk, or is in another cluster.
         Code::Unavailable | Code::FailedPrecondition => {
             Unreachable::new(&AnyError::error(status)).into()
         }
@@ -443,7 +453,7 @@ fn status_error(status: &Status) -> RPCError<TypeConfig> {
     }
 }
 
-/// Whether a call failed since nobody listens at the address.
+/// Returns whether a request failed because the connection was refused.
 pub(super) fn refused(status: &Status) -> bool {
     let first: &(dyn Error + 'static) = status;
     std::iter::successors(Some(first), |error| (**error).source()).any(|error| {

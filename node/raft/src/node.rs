@@ -1,4 +1,4 @@
-//! One Raft participant: its runtime, its start and its end, and proposals.
+//! One Raft node: its runtime, startup, shutdown and proposals.
 
 use super::addresses::{Addresses, Moves};
 use super::apply::{Marks, StateMachine};
@@ -38,8 +38,8 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-/// A node of the cluster's Raft group. A clone is another handle of the same node; the node ends with
-/// [`RaftNode::shutdown`], or abruptly with the last handle.
+/// A node of the cluster's Raft group. Clones are handles to the same node, which stops on
+/// [`RaftNode::shutdown`], or abruptly when the last handle is dropped.
 #[derive(Clone)]
 pub struct RaftNode {
     pub(super) inner: Arc<Inner>,
@@ -61,41 +61,42 @@ pub(super) struct Inner {
     pub(super) founding_delay: watch::Sender<Option<String>>,
     view: watch::Receiver<View>,
     marks: Marks,
-    // Whom this node would give work to while it leads.
+    // The workers to which this node may assign jobs while it leads.
     trusted: watch::Sender<BTreeSet<NodeId>>,
     pub(super) changes: Changes,
-    // Ended at the end. The log's thread ends when openraft has dropped its handles.
+    // Taken at shutdown. The log's thread exits once openraft has dropped its handles.
     home: Mutex<Home>,
     log_thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// Why a node did not start. Nothing that was stored was changed.
+/// Why a node did not start. The stored data is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The options contradict one another.
+    /// The options are invalid or inconsistent.
     #[error("the options cannot be: {0}")]
     Options(String),
-    /// The directory is another node's, or its mark is damaged.
+    /// The directory belongs to another node, or its identity record is corrupt.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// What is stored is damaged.
+    /// The stored data is corrupt or unreadable.
     #[error(transparent)]
     Load(#[from] LoadError),
-    /// openraft refused what is stored, or the system gave no threads.
+    /// openraft rejected the stored data, or a thread could not be started.
     #[error("raft did not start: {0}")]
     Raft(String),
 }
 
 impl RaftNode {
-    /// Starts a node over a store, on a runtime of its own. A store that was used before is continued.
+    /// Starts a node on its own runtime, resuming from the store's data if there is any.
     ///
-    /// `entropy` draws the id of a directory that is new. Serve [`RaftNode::service`] at the address, then initialise the cluster on one node or add this one to it.
+    /// `entropy` generates the disk id of a new directory. Serve [`RaftNode::service`] at the
+    /// node's address, then initialise a cluster or add this node to one.
     ///
     /// # Errors
-    /// As the variants of [`StartError`] say; the store is left as it is.
+    /// See [`StartError`]. The store is left unchanged.
     ///
     /// # Cancel safety
-    /// Dropping the future ends whatever was started.
+    /// Dropping the future stops whatever was started.
     pub async fn start(
         options: RaftOptions,
         store: Arc<dyn Store>,
@@ -104,6 +105,7 @@ impl RaftNode {
     ) -> Result<RaftNode, StartError> {
         let config = Arc::new(options.config().map_err(StartError::Options)?);
         let home = Home::of(&options).map_err(|error| raft_error(&error))?;
+
         let identity = Identity { node: options.node, cluster: options.cluster.clone() };
         let fresh = DiskId::draw(entropy);
         let has_threads = options.threads > 0;
@@ -111,11 +113,13 @@ impl RaftNode {
         let place = store.clone();
         let loaded = tasks::blocking(move || load(&place, fresh, has_threads)).await;
         let loaded = loaded.map_err(|error| raft_error(&error))??;
-        // The others are told of the directory's id.
+        // The disk id must be durable before peers learn it.
         store.settled(Tree::Log).await.map_err(LoadError::Store)?;
+
         let (machine, view) = loaded.machine;
         let (marks, files) = (machine.marks(), loaded.files);
         let (log_bytes, log_thread) = (loaded.log.bytes(), loaded.log_thread);
+
         let (disks, heard, addresses): (Disks, Heard, Arc<Addresses>) = Default::default();
         let cluster = options.cluster.clone();
         let network = NetworkFactory::new(
@@ -125,16 +129,19 @@ impl RaftNode {
             heard.clone(),
             addresses.clone(),
         );
+
         let node = options.node.0;
         let disk = OwnDisk::new(node, loaded.disk, fresh, store);
         let starting =
             home.spawn(async move { Raft::new(node, config, network, loaded.log, machine).await });
         let raft = starting.await.map_err(|error| raft_error(&error))?;
         let raft = raft.map_err(|error| raft_error(&error))?;
+
         let watched = (log_bytes, heard.clone(), disk.clone());
         let status = spawn_status(&home, &raft, &options, watched);
         addresses.status.get_or_init(|| status.clone());
         tracing::info!(node, cluster = options.cluster, address = options.address, "raft started");
+
         let trusted = watch::Sender::default();
         let at_once = AtOnce::new(view.clone().into(), trusted.subscribe());
         let inner = Inner {
@@ -158,11 +165,12 @@ impl RaftNode {
             home: Mutex::new(home),
             log_thread: Mutex::new(log_thread),
         };
+
         inner.spawn_loops();
         Ok(RaftNode { inner: Arc::new(inner) })
     }
 
-    /// Makes the gRPC service that the other peers call.
+    /// Returns the gRPC service that peers call.
     pub fn service(&self) -> RaftServer<RaftService> {
         let Inner { raft, options, disk, heard, doubts, moves, .. } = &*self.inner;
         let cluster = options.cluster.clone();
@@ -176,7 +184,7 @@ impl RaftNode {
         )
     }
 
-    /// Says why this node takes no part any more; none while it does.
+    /// Returns why this node has stopped participating; `None` while it runs.
     pub fn stopped(&self) -> Option<String> {
         self.inner.status.borrow().stopped.clone()
     }
@@ -192,10 +200,10 @@ impl RaftNode {
         lock(&self.inner.home).spawn(task)
     }
 
-    /// Ends the node: openraft first, then the thread that writes the log. What was acknowledged is on the disk.
+    /// Stops openraft, then the log's writer thread. Every acknowledged entry is on disk.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves a node that ends by and by.
+    /// If the future is dropped, the node still stops eventually.
     pub async fn shutdown(&self) {
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::warn!(%error, "raft did not end in good order");
@@ -222,14 +230,16 @@ impl RaftNode {
             tasks::spawn(async move { confluence.propose(commands).await });
             return Ok(early);
         }
+
         self.inner.confluence.propose(checked(commands)?).await
     }
 
-    /// What a leader would answer to a submission that it has not replicated; for a bug that is planted.
+    /// For an injected bug: the reply to a submission that has not been replicated.
     fn early(&self, commands: &[Command]) -> Option<Proposed> {
         let status = self.inner.status.borrow();
         let [command] = commands else { return None };
         let Command::Submit(submit) = command.action() else { return None };
+
         let log_index = LogIndex(status.last_log.0 + 1);
         let reply = Reply::Submitted { job: submit.job, duplicate: false, log_index };
         status.is_leader.then(|| Proposed { log_index, replies: vec![reply] })
@@ -283,7 +293,8 @@ impl Log for RaftNode {
             if mutants::is(Mutant::StaleReadOfDeposedLeader) {
                 return Ok(self.view_handle().applied());
             }
-            // The others may have ended this leader's lease early (`fast_failover`), so it asks them.
+
+            // Followers may have expired the lease early (`fast_failover`), so ask a quorum.
             let policy = match mutants::is(Mutant::LeaseBelieved) {
                 true => ReadPolicy::LeaseRead,
                 false => ReadPolicy::ReadIndex,
@@ -331,8 +342,8 @@ impl Upkeep for RaftNode {
     }
 }
 
-/// Where a node's part in Raft runs: on a runtime of its own, which may be dropped where blocking is not allowed, or
-/// where it was started.
+/// The runtime of a node's Raft tasks: its own, or the caller's. It may be dropped where blocking
+/// is not allowed.
 pub(super) struct Home {
     runtime: Option<Runtime>,
     failures: Failures,
@@ -381,8 +392,8 @@ struct Loaded {
     machine: (StateMachine, watch::Receiver<View>),
 }
 
-/// Marks a new directory, each tree once the one before is marked for good: a crash leaves what the next start goes on
-/// with.
+/// Writes the node's identity to a new directory. Each tree is durable before the next is written,
+/// so the next start can resume after a crash.
 async fn claim(store: &Arc<dyn Store>, identity: &Identity) -> Result<(), StartError> {
     loop {
         let (place, own) = (store.clone(), identity.clone());
@@ -397,17 +408,20 @@ async fn claim(store: &Arc<dyn Store>, identity: &Identity) -> Result<(), StartE
 fn load(store: &Arc<dyn Store>, fresh: DiskId, has_threads: bool) -> Result<Loaded, StartError> {
     identity::check_fit(store.as_ref())?;
     let disk = identity::disk(store.as_ref(), fresh)?;
+
     let (shelf, meta, state) = Shelf::open(store)?;
     let (log, log_thread) = match has_threads {
         true => LogStorage::open(store).map(|(log, thread)| (log, Some(thread)))?,
         false => (LogStorage::open_here(store)?, None),
     };
+
     if log.purged() > meta.last_log_id {
         let purged = log.purged().map_or(0, |id| id.index());
         let reason = format!("the log was purged through {purged}, no snapshot goes that far");
         let (place, at) = (store.place(Tree::State), "snapshot".to_owned());
         return Err(LoadError::Corrupt { place, at, reason }.into());
     }
+
     let files = Files::new(shelf.clone(), log.clone());
     let machine = StateMachine::new(shelf, meta, state);
     Ok(Loaded { log, log_thread, disk, files, machine })
@@ -426,19 +440,21 @@ fn spawn_status(
     receiver
 }
 
-/// Makes the payload of an entry, unless it would break a bound.
+/// Builds an entry's payload, unless it exceeds a limit.
 fn checked(commands: Vec<Command>) -> Result<Commands, ProposeError> {
     let refused = |reason: String| Err(ProposeError::Refused(reason));
     if commands.is_empty() || commands.len() > limits::ENTRY_COMMANDS_MAX {
         let (count, max) = (commands.len(), limits::ENTRY_COMMANDS_MAX);
         return refused(format!("{count} commands are not 1 to {max}"));
     }
+
     let commands = Commands::new(commands);
     let bytes = commands.encoded(codec::encode_commands).len();
     if bytes > limits::ENTRY_BYTES_MAX {
         let max = limits::ENTRY_BYTES_MAX;
         return refused(format!("the entry has {bytes} bytes, more than {max}"));
     }
+
     Ok(commands)
 }
 

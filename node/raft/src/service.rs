@@ -1,7 +1,7 @@
 //! The gRPC service that passes Raft's RPCs to openraft.
 //!
-//! Each request names the cluster and the node that it is meant for. One that reached the wrong node is refused:
-//! a vote that another node gave in its place could elect two leaders.
+//! Each request names its cluster and its target node. A misdirected request is rejected: a vote
+//! cast by the wrong node could elect two leaders.
 
 use super::addresses::Moves;
 use super::codec::{self, DecodeError, SnapshotHead};
@@ -24,12 +24,12 @@ use std::time::Duration;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Bytes of the largest snapshot that is accepted; a larger one is refused. Filled by jobs that are remembered.
+/// The largest snapshot that is accepted. Snapshots grow with the retained jobs.
 const SNAPSHOT_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
-/// The longest time between two messages of a snapshot.
+/// The timeout between two messages of a snapshot.
 const SNAPSHOT_IDLE_MS: u64 = 30_000;
 
-/// Answers the other peers.
+/// Serves Raft's RPCs to peers.
 pub struct RaftService {
     raft: Raft,
     cluster: String,
@@ -58,19 +58,19 @@ impl RaftService {
         check_node(self.disk.node, to)
     }
 
-    /// Refuses what is meant for another node, then what is meant for another disk of this one. In this order: a member
-    /// that was lost may have had this address, and who asks it for its disk says nothing of this one.
+    /// Rejects a request for another node, then one for another disk. The order matters: a lost
+    /// member may have had this address, and a request for its disk says nothing about this one.
     fn check(&self, metadata: &MetadataMap, cluster: &str, to: u64) -> Result<(), Status> {
         self.check_target(cluster, to)?;
         self.disk.check(metadata, || self.is_blank())
     }
 
-    /// Refuses what is meant for another disk, where the request does not name its node at once.
+    /// Rejects a request for another disk, for RPCs whose target node is not known up front.
     fn check_disk(&self, metadata: &MetadataMap) -> Result<(), Status> {
         self.disk.check(metadata, || false)
     }
 
-    /// Whether this node has never held an entry, be it of a log that a snapshot has taken the place of.
+    /// Returns whether this node has never held an entry, not even in a snapshot.
     fn is_blank(&self) -> bool {
         self.raft.metrics().borrow_watched().last_log_index.is_none()
     }
@@ -106,13 +106,15 @@ impl raft_server::Raft for RaftService {
     ) -> Result<Response<pb::VoteReply>, Status> {
         let (metadata, _, request) = request.into_parts();
         self.check(&metadata, &request.cluster, request.to)?;
+
         let is_transfer = request.leadership_transfer;
         let mut request = codec::vote_request_from_proto(request).map_err(invalid)?;
         if is_transfer {
-            // An older version does not name the leader that asked for the transfer.
+            // An older version does not name the leader that requested the transfer.
             let own = self.raft.metrics().borrow_watched().vote;
             request.leadership_transfer_from.get_or_insert(own);
         }
+
         let reply = self.raft.vote(request).await.map_err(stopped)?;
         Ok(Response::new(codec::vote_reply_to_proto(&reply)))
     }
@@ -123,11 +125,13 @@ impl raft_server::Raft for RaftService {
     ) -> Result<Response<pb::VoteReply>, Status> {
         let (metadata, _, request) = request.into_parts();
         self.check(&metadata, &request.cluster, request.to)?;
+
         let request = codec::vote_request_from_proto(request).map_err(invalid)?;
         // An older leader confirms a read with a pre-vote that has its committed vote.
         if !request.vote.is_committed() {
             self.doubts.raise();
         }
+
         let reply = self.raft.pre_vote(request).await.map_err(stopped)?;
         Ok(Response::new(codec::vote_reply_to_proto(&reply)))
     }
@@ -137,19 +141,22 @@ impl raft_server::Raft for RaftService {
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         self.check_disk(request.metadata())?;
+
         let refusal = Arc::new(Mutex::new(None));
         let requests = accepted(
             request.into_inner(),
             (self.cluster.clone(), self.disk.clone()),
             refusal.clone(),
         );
+
         let end = self.doubts.at_end();
         let requests = requests.inspect(move |_| _ = &end);
         let replies = self.raft.stream_append(requests).map(|reply| match reply {
             Ok(result) => Ok(codec::append_reply_to_proto(&result)),
             Err(fatal) => Err(stopped(fatal)),
         });
-        // The stream of requests ends at the first that is refused; the last word says why.
+
+        // The request stream ends at the first rejected request; the last reply gives the reason.
         let last = stream::once(async move {
             refusal.lock().unwrap_or_else(PoisonError::into_inner).take().map(Err)
         });
@@ -163,12 +170,13 @@ impl raft_server::Raft for RaftService {
     ) -> Result<Response<pb::AppendReply>, Status> {
         let (metadata, _, request) = request.into_parts();
         self.check(&metadata, &request.cluster, request.to)?;
+
         let lacks_quorum = request.lacks_quorum;
         let request = codec::append_request_from_proto(request).map_err(invalid)?;
         let committed = request.leader_commit.map_or(0, |id| id.index());
         let result = self.raft.append_entries(request).await.map_err(stopped)?;
 
-        // A leader that cannot commit is as good as none.
+        // A leader that cannot commit counts as no leader.
         if !lacks_quorum && !matches!(result, Err(AppendError::HigherVote(_))) {
             self.heard.now(committed);
         }
@@ -188,9 +196,11 @@ impl raft_server::Raft for RaftService {
         let head = next_chunk(&mut chunks).await?;
         let head = head.ok_or_else(|| Status::invalid_argument("a snapshot without a head"))?;
         self.check(&metadata, &head.cluster, head.to)?;
+
         let head = codec::snapshot_head_from_proto(head).map_err(invalid)?;
         let data = receive(&head, &mut chunks).await?;
         let snapshot = check_snapshot(data, self.disk.clone()).await?;
+
         let snapshot = SnapshotData::Received(Box::new(snapshot));
         let snapshot = Snapshot { meta: head.meta, snapshot };
         let reply = self.raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?;
@@ -225,7 +235,7 @@ impl raft_server::Raft for RaftService {
         }))
     }
 
-    // It goes to every voter: one takes over, the others stop waiting for the old leader's lease.
+    // Sent to every voter: the target campaigns, and the others expire the old leader's lease.
     async fn transfer_leader(
         &self,
         request: Request<pb::TransferLeaderRequest>,
@@ -240,7 +250,7 @@ impl raft_server::Raft for RaftService {
     }
 }
 
-/// Gives the requests up to the first that is not for this node or cannot be read, and notes why that one is refused.
+/// Yields requests until one is misdirected or undecodable, and stores that error in `refusal`.
 fn accepted(
     requests: Streaming<pb::AppendRequest>,
     (cluster, disk): (String, OwnDisk),
@@ -251,6 +261,7 @@ fn accepted(
         check_node(disk.node, request.to)?;
         codec::append_request_from_proto(request).map_err(|error| unreadable(&disk, error))
     };
+
     requests.map(move |request| request.and_then(&check)).scan((), move |(), request| {
         let request = request.map_err(|status: Status| {
             tracing::debug!(%status, "a stream of appends ends");
@@ -268,6 +279,7 @@ async fn receive(
         let reason = format!("{} bytes of snapshot, more than {SNAPSHOT_BYTES_MAX}", head.bytes);
         return Err(Status::resource_exhausted(reason));
     }
+
     let mut data = BytesMut::with_capacity(head.bytes as usize);
     while let Some(chunk) = next_chunk(chunks).await? {
         if data.len() as u64 + chunk.data.len() as u64 > head.bytes {
@@ -275,6 +287,7 @@ async fn receive(
         }
         data.put(chunk.data);
     }
+
     if data.len() as u64 != head.bytes {
         let reason =
             format!("{} bytes of snapshot where {} were announced", data.len(), head.bytes);
@@ -283,7 +296,7 @@ async fn receive(
     Ok(data.freeze())
 }
 
-/// Refuses a snapshot that cannot be installed: one that fails to be would stop the node.
+/// Rejects a snapshot that cannot be decoded, because a failed installation would stop the node.
 async fn check_snapshot(data: Bytes, disk: OwnDisk) -> Result<Received, Status> {
     let check = move || Received::decode(data).map_err(|error| unreadable(&disk, error));
     let checked = tasks::blocking(check).await;
@@ -299,8 +312,8 @@ async fn next_chunk(
         .unwrap_or_else(|_| Err(Status::deadline_exceeded("the snapshot stopped coming")))
 }
 
-/// Refuses what the log or the state should take in. Where a later version wrote it, this one will never read it, and
-/// must not vote for a log that it cannot follow.
+/// Rejects an undecodable entry or snapshot. If a newer version wrote it, the node also stops: it
+/// must not vote on a log that it cannot follow.
 fn unreadable(disk: &OwnDisk, error: DecodeError) -> Status {
     if error.is_newer {
         disk.is_outdated(&error);

@@ -1,4 +1,4 @@
-//! openraft's metrics as a status, published whenever it changes.
+//! Publishes openraft's metrics as a `RaftStatus` whenever it changes.
 
 use super::compaction::Compaction;
 use super::disk_identity::{self, OwnDisk};
@@ -17,34 +17,35 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// What openraft's metrics do not tell of others: when a leader was last heard, and where nobody listens. A follower that
-/// is cut off keeps its leader in the metrics for ever, since pre-votes change nothing; whoever asks this node must learn
-/// that it follows nobody.
+/// What openraft's metrics lack: when a leader was last heard, and which peers refuse connections.
+/// Pre-votes change no state, so a partitioned follower keeps its leader in the metrics forever,
+/// yet it must report that it has none.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Heard(Arc<Mutex<HeardOf>>);
 
 #[derive(Debug, Default)]
 struct HeardOf {
     at: Option<tokio::time::Instant>,
-    // What the leader had committed by then.
+    // The leader's commit index at that time.
     committed: u64,
-    // Whose machines refused this node's last heartbeat, since it leads.
+    // The peers that refused the connection for this leader's last heartbeat.
     refusing: BTreeSet<NodeId>,
     // Whether this node leads, and has had no quorum for a whole lease.
     lacks_quorum: bool,
 }
 
 impl Heard {
-    /// Notes a heartbeat that was accepted, and what its leader has committed.
+    /// Records an accepted heartbeat and its commit index.
     pub(super) fn now(&self, committed: u64) {
         let mut heard = self.lock();
         heard.at = Some(tokio::time::Instant::now());
-        // Who hears a leader sends no heartbeats; what its own found out is old when it leads again.
+        // A follower sends no heartbeats, so this set would be stale when it leads again.
         heard.refusing.clear();
         heard.committed = heard.committed.max(committed);
     }
 
-    /// Notes whether somebody listened where this node's heartbeat went. What else may have become of it says nothing.
+    /// Records whether a heartbeat got a response or a refused connection. Other failures prove
+    /// nothing.
     pub(super) fn listens(&self, node: NodeId, listens: bool) {
         let refusing = &mut self.lock().refusing;
         if listens {
@@ -80,26 +81,26 @@ impl Heard {
 }
 
 const SHUT_DOWN: &str = "it was shut down";
-/// How late a status may be that differs in counts of entries alone. Each entry changes them several times, and each
-/// change wakes everybody who watches who leads.
+/// The longest delay of a status in which only log indexes changed. Each entry changes them several
+/// times, and each update wakes every task that watches the leader.
 const COUNTS_LATE: Duration = Duration::from_millis(10);
 
 type Metrics = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 
-/// All that a status is made of. Most heartbeats change none of it, and it costs less to look at than to make.
+/// The inputs of a status. Most heartbeats change none, and comparing is cheaper than building one.
 #[derive(PartialEq, Eq)]
 struct Sources {
     news: News,
     counts: [LogIndex; 4],
-    // Each grows for as long as one node leads, so their sum stands for them all.
+    // Match indexes only grow under one leader, so their sum reveals any change.
     matched: u64,
-    // These two get old without any other change.
+    // These two expire without any change in the metrics.
     acked: bool,
     follows: bool,
     refusing: BTreeSet<NodeId>,
 }
 
-/// What is told at once: who leads and may propose, who belongs to it, and whether this node runs.
+/// Changes that are published at once: leadership, membership, and whether this node runs.
 #[derive(PartialEq, Eq)]
 struct News {
     vote: Vote,
@@ -133,7 +134,7 @@ impl Sources {
     }
 }
 
-/// Publishes the status until openraft has stopped, and has snapshots made as entries come.
+/// Publishes the status until openraft stops, and triggers snapshots as the log grows.
 pub(super) async fn publish(
     raft: Raft,
     mut metrics: Metrics,
@@ -141,11 +142,12 @@ pub(super) async fn publish(
     (log_bytes, heard, disk): (LogBytes, Heard, OwnDisk),
     status: watch::Sender<RaftStatus>,
 ) {
-    // What a quorum said grows old without any other change.
+    // A quorum's acknowledgement expires without any change in the metrics.
     let mut age = tokio::time::interval(Duration::from_millis(options.heartbeat_ms));
     age.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (interval, bytes_max) = (options.snapshot_entries, options.snapshot_log_bytes);
     let mut compaction = Compaction::new(options.node.0, interval, bytes_max);
+
     let (mut told, mut told_at, mut is_behind): (Option<Sources>, _, _) =
         (None, tokio::time::Instant::now(), false);
     loop {
@@ -154,6 +156,7 @@ pub(super) async fn publish(
             _ = age.tick() => false,
             () = tokio::time::sleep_until(told_at + COUNTS_LATE), if is_behind => false,
         };
+
         let goes_on = !stopped && disk.unfit().is_none();
         let sources = Sources::of(&metrics.borrow_and_update(), &options, &heard);
         if let Some(told) = told.as_ref().filter(|_| goes_on) {
@@ -164,6 +167,7 @@ pub(super) async fn publish(
                 continue;
             }
         }
+
         (told, told_at, is_behind) = (Some(sources), tokio::time::Instant::now(), false);
         let current = metrics.borrow_watched().clone();
         let mut next = status_of(&current, &options, &heard);
@@ -177,6 +181,7 @@ pub(super) async fn publish(
         if stopped && next.stopped.is_none() {
             next.stopped = Some(SHUT_DOWN.to_owned());
         }
+
         status.send_if_modified(|status| {
             let modified = *status != next;
             if modified {
@@ -185,6 +190,7 @@ pub(super) async fn publish(
             }
             modified
         });
+
         if next.stopped.is_some() {
             if disk.unfit().is_some()
                 && let Err(error) = raft.shutdown().await
@@ -197,7 +203,7 @@ pub(super) async fn publish(
     }
 }
 
-/// Logs what an operator wants to know: who leads, who belongs to it, and whether this node still takes part.
+/// Logs changes of the leader and the membership, and that this node has stopped.
 fn tell(before: &RaftStatus, now: &RaftStatus) {
     let node = now.node.0;
     if (before.leader, before.is_leader) != (now.leader, now.is_leader) {
@@ -217,21 +223,21 @@ fn tell(before: &RaftStatus, now: &RaftStatus) {
     }
 }
 
-/// Whether an entry of the present leadership was applied.
+/// Returns whether an entry of the current leader has been applied.
 pub(super) fn is_current(metrics: &RaftMetrics<TypeConfig>) -> bool {
     let leader = metrics.vote.leader_id();
     metrics.last_applied.is_some_and(|id| id.committed_leader_id() == leader)
 }
 
-/// Whether a quorum answered the leader within the longest election timeout. A leader without other voters asks nobody,
-/// and needs nobody.
+/// Returns whether a quorum acknowledged the leader within the longest election timeout. A sole
+/// voter needs no acknowledgement.
 pub(super) fn is_acked(metrics: &RaftMetrics<TypeConfig>, options: &RaftOptions) -> bool {
     let alone = metrics.membership_config.membership().voter_ids().eq([options.node.0]);
     alone || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() <= lease(options))
 }
 
-/// Whether a leader was heard of late: twice the lease, since a loaded machine that delays a heartbeat or two is no
-/// partition.
+/// Returns whether a leader was heard within two leases. That tolerates a few heartbeats delayed by
+/// load.
 fn follows(options: &RaftOptions, heard: &Heard) -> bool {
     heard.within(2 * lease(options))
 }
@@ -244,20 +250,20 @@ fn index(id: Option<LogId>) -> LogIndex {
     LogIndex(id.map_or(0, |id| id.index()))
 }
 
-/// The last entry here, the last one that is agreed upon, applied, and in the snapshot.
+/// Returns the last, committed, applied and snapshot indexes.
 fn counts(metrics: &RaftMetrics<TypeConfig>, heard: &Heard) -> [LogIndex; 4] {
     let committed = index(metrics.local_committed).max(heard.committed());
     let last = LogIndex(metrics.last_log_index.unwrap_or(0));
     [last, committed, index(metrics.last_applied), index(metrics.snapshot)]
 }
 
-/// A disk is named with the vote that it is to remember, and stays named when the vote is taken.
+/// Returns whether a node is or was a voter. Promotion records its disk id, and demotion keeps it.
 fn has_voted(membership: &Membership, node: u64) -> bool {
     let disk = membership.get_node(&node).and_then(|member| disk_identity::disk_of(member));
     disk.is_some() || membership.voter_ids().any(|voter| voter == node)
 }
 
-/// Makes the status of what Raft tells.
+/// Builds the status from openraft's metrics.
 pub(super) fn status_of(
     metrics: &RaftMetrics<TypeConfig>,
     options: &RaftOptions,
@@ -268,6 +274,7 @@ pub(super) fn status_of(
     let [last_log, committed, applied, snapshot] = counts(metrics, heard);
     let nodes = |ids: &mut dyn Iterator<Item = u64>| ids.map(NodeId).collect();
     let replication = metrics.replication.iter().flatten();
+
     RaftStatus {
         node: options.node,
         leader: metrics.current_leader.filter(|_| leads || follows(options, heard)).map(NodeId),

@@ -1,8 +1,7 @@
-//! The settings of the cluster: one table, which says everything about each.
+//! The cluster's settings, each defined by one row of a table.
 //!
-//! They are part of the state, so every peer has the same ones from the same entry on. What equals
-//! its default is not stored. They must not name what differs between peers: that is each peer's
-//! configuration.
+//! They are replicated state, so a change takes effect at the same entry on every node. Defaults
+//! are not stored. Anything that differs between nodes belongs in the node's configuration instead.
 
 mod archive;
 mod fleet;
@@ -42,39 +41,39 @@ pub enum SettingValue {
 /// A change of one setting.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SettingChange {
-    /// Which one: a key of the table, `queue.weight.<tenant>` or `archive.keep.<tenant>`.
+    /// A key of the table, with any placeholder filled in, as in `queue.weight.<tenant>`.
     pub key: String,
-    /// The new value; none: back to the default.
+    /// The new value; `None` restores the default.
     pub value: Option<SettingValue>,
 }
 
-/// A row of the table.
+/// The definition of a setting: a row of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Field {
     /// Its name.
     pub key: &'static str,
-    /// Its value where nobody has set another.
+    /// Its default value.
     pub default: SettingValue,
-    /// Least number; 0 for a flag.
+    /// The minimum; 0 for a flag.
     pub least: u64,
-    /// Largest number; 1 for a flag.
+    /// The maximum; 1 for a flag.
     pub most: u64,
-    /// What the number counts; empty for a flag.
+    /// The unit; empty for a flag.
     pub unit: &'static str,
     /// What it does and why one would change it.
     pub about: &'static str,
 }
 
-/// What is known about a setting.
+/// A setting with its current value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     /// Its full name.
     pub key: Arc<str>,
     /// Its value.
     pub value: SettingValue,
-    /// Its row of the table.
+    /// Its definition.
     pub field: &'static Field,
-    /// The version that set it; 0 where it has its default.
+    /// The version that set it; 0 if it has its default.
     pub version: u64,
 }
 
@@ -83,15 +82,15 @@ pub struct Setting {
 pub struct SettingsRecord {
     /// Its number.
     pub version: u64,
-    /// What the changed settings were before; none: the default.
+    /// The previous values of the changed settings; `None` is the default.
     pub before: Vec<SettingChange>,
-    /// What they are since.
+    /// Their new values.
     pub after: Vec<SettingChange>,
-    /// Who asked.
+    /// Who made the change.
     pub author: Author,
 }
 
-/// What the keys of tenants' weights begin with.
+/// The key prefix of the tenants' weights.
 pub const WEIGHT_PREFIX: &str = "queue.weight.";
 
 const DAY_S: u64 = 24 * 60 * 60;
@@ -226,7 +225,7 @@ const WEIGHT: Field = number(
     "the tenant's share of the slots, relative to other tenants at the same priority",
 );
 
-/// The table up to feature level 13, without the settings of single tenants. [`fields`] has all.
+/// The table up to feature level 13, without per-tenant settings. [`fields`] has all levels.
 pub const FIELDS: [Field; 25] = [
     JOBS_MAX,
     TENANT_JOBS_MAX,
@@ -255,35 +254,38 @@ pub const FIELDS: [Field; 25] = [
     archive::BACKLOG_MAX,
 ];
 
-/// Walks the table, without the settings of single tenants.
+/// Iterates over the settings with a fixed key, except lists.
 pub fn fields() -> impl Iterator<Item = &'static Field> {
     levels::fields_of(levels::PLAIN)
 }
 
-/// Finds the row of a key; tenants and API keys share one row for each of their settings.
+/// Returns the definition of a key. A per-tenant or per-API-key setting has one for all names.
 pub fn field(key: &str) -> Option<&'static Field> {
     if let Some((list, _)) = list_item(key) {
         return list_field(list);
     }
+
     for field in levels::fields_of(levels::NAMED) {
         let (prefix, _) = field.key.split_once('<').expect("it has a placeholder");
         if let Some(name) = key.strip_prefix(prefix) {
             return (1..=limits::NAME_BYTES_MAX).contains(&name.len()).then_some(field);
         }
     }
+
     fields().find(|field| field.key == key)
 }
 
-/// Checks a change against the table.
+/// Validates a change against the table.
 ///
 /// # Errors
-/// The text names the key, what was expected and what came.
+/// The text names the key, the expected value and the actual one.
 pub fn check(change: &SettingChange) -> Result<(), String> {
-    // A key that came from outside may be huge.
+    // The key is untrusted input and may be huge.
     let key = &change.key[..change.key.floor_char_boundary(limits::NAME_BYTES_MAX)];
     if list_field(&change.key).is_some() {
         return Err(format!("{key}: expected a list of names, got a number or a flag"));
     }
+
     let field = field(&change.key)
         .ok_or_else(|| format!("{key}: expected a setting, got an unknown one; list them first"))?;
     match (field.default, change.value) {
@@ -309,25 +311,25 @@ pub fn check(change: &SettingChange) -> Result<(), String> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     version: u64,
-    // What differs from the default, each with the version that set it.
+    // The non-default values, each with the version that set it.
     values: OrdMap<Arc<str>, (SettingValue, u64)>,
     history: Vector<Arc<SettingsRecord>>,
 }
 
-/// What may be asked.
+/// Queries.
 impl Settings {
-    /// Returns how often the settings were changed.
+    /// Returns the number of changes so far.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// Returns the value of a setting; none for one that does not exist.
+    /// Returns a setting's value; `None` for an unknown key.
     pub fn get(&self, key: &str) -> Option<SettingValue> {
         let field = field(key)?;
         Some(self.values.get(key).map_or(field.default, |(value, _)| *value))
     }
 
-    /// Walks all settings by key, and every weight that was given to a tenant.
+    /// Iterates in key order over all settings, including those set for a tenant or API key.
     /// [`Settings::lists`] has the lists.
     pub fn iter(&self) -> impl Iterator<Item = Setting> {
         let mut all: OrdMap<Arc<str>, &'static Field> =
@@ -335,40 +337,41 @@ impl Settings {
         for key in self.values.keys().filter(|key| list_item(key).is_none()) {
             all.insert(Arc::clone(key), field(key).expect("what is stored was checked"));
         }
+
         all.into_iter().map(|(key, field)| {
             let (value, version) = self.values.get(&key).copied().unwrap_or((field.default, 0));
             Setting { key, value, field, version }
         })
     }
 
-    /// Walks the versions that are remembered, oldest first.
+    /// Iterates over the retained versions, oldest first.
     pub fn history(&self) -> impl DoubleEndedIterator<Item = &SettingsRecord> {
         self.history.iter().map(Arc::as_ref)
     }
 
-    /// Returns how many jobs may wait.
+    /// Returns the maximum number of queued jobs.
     pub fn queue_jobs_max(&self) -> usize {
         self.size(&JOBS_MAX)
     }
 
-    /// Returns how many unfinished jobs a tenant may have; 0: no bound.
+    /// Returns the maximum number of unfinished jobs per tenant; 0: no limit.
     pub fn queue_tenant_jobs_max(&self) -> usize {
         self.size(&TENANT_JOBS_MAX)
     }
 
-    /// Says whether no job is given out.
+    /// Returns whether job assignment is paused.
     pub fn queue_paused(&self) -> bool {
         self.flag(&PAUSED)
     }
 
-    /// Returns the leases after which a job counts as one of the next priority; 0: never.
+    /// Returns the number of leases after which a job moves up one priority; 0: never.
     pub fn queue_ageing_jobs(&self) -> u64 {
         self.number(&AGEING_JOBS)
     }
 
-    /// Returns a tenant's weight in the fair share.
+    /// Returns a tenant's fair-share weight.
     pub fn queue_weight(&self, tenant: &str) -> u64 {
-        // Most clusters set no weight; then no text is made.
+        // Most clusters set no weight, so avoid allocating the key.
         if self.values.is_empty() {
             return 1;
         }
@@ -378,17 +381,17 @@ impl Settings {
         }
     }
 
-    /// Returns the wait after a first failed attempt; 0: none.
+    /// Returns the backoff after the first failed attempt; 0: none.
     pub fn jobs_backoff_ms_base(&self) -> u64 {
         self.number(&BACKOFF_MS_BASE)
     }
 
-    /// Returns the longest wait after a failed attempt, without its jitter.
+    /// Returns the maximum backoff, before jitter.
     pub fn jobs_backoff_ms_max(&self) -> u64 {
         self.number(&BACKOFF_MS_MAX)
     }
 
-    /// Whether a request that names no noise gets torch's.
+    /// Whether torch is the default noise.
     pub fn jobs_torch_noise(&self) -> bool {
         self.flag(&TORCH_NOISE)
     }
@@ -398,27 +401,27 @@ impl Settings {
         self.flag(&HIDE_PROMPTS)
     }
 
-    /// Returns the deadline of jobs that name none; 0: none.
+    /// Returns the default deadline of a job; 0: none.
     pub fn jobs_deadline_s(&self) -> u64 {
         self.number(&DEADLINE_S)
     }
 
-    /// Returns the longest attempt of jobs that name none; 0: none.
+    /// Returns the default time limit of an attempt; 0: none.
     pub fn jobs_max_runtime_s(&self) -> u32 {
         u32::try_from(self.number(&MAX_RUNTIME_S)).expect("a day in seconds fits")
     }
 
-    /// Returns the failed attempts after which a job is failed.
+    /// Returns the number of failed attempts after which a job fails.
     pub fn jobs_attempts_max(&self) -> u32 {
         u32::try_from(self.number(&ATTEMPTS_MAX)).expect("attempts are few")
     }
 
-    /// Returns how many ended jobs are remembered.
+    /// Returns how many finished jobs are retained.
     pub fn retention_jobs(&self) -> usize {
         self.size(&RETENTION_JOBS)
     }
 
-    /// Returns for how long an ended job is remembered.
+    /// Returns how long a finished job is retained.
     pub fn retention_age_s(&self) -> u64 {
         self.number(&RETENTION_AGE_S)
     }
@@ -456,12 +459,13 @@ impl Settings {
     }
 }
 
-/// What `apply` may write.
+/// Mutations for `apply`, and snapshot support.
 impl Settings {
-    /// Makes the next version. The changes were checked against the table.
+    /// Creates the next version from validated changes.
     ///
     /// # Errors
-    /// When too many tenants would have a weight; the text says so.
+    /// If the result exceeds a limit on weights, archived tenants, limits or lists, or has a
+    /// producer without labels.
     pub(crate) fn change(
         &mut self,
         changes: &[SettingChange],
@@ -474,6 +478,7 @@ impl Settings {
             assert!(check(change).is_ok(), "a change is checked before it is made");
             let old = values.get(change.key.as_str()).map(|(value, _)| *value);
             before.push(SettingChange { key: change.key.clone(), value: old });
+
             let default = field(&change.key).expect("it was checked").default;
             match change.value.filter(|value| *value != default) {
                 Some(value) => {
@@ -484,6 +489,7 @@ impl Settings {
                 }
             }
         }
+
         let weights = values.keys().filter(|key| key.starts_with(WEIGHT_PREFIX)).count();
         if weights > limits::WEIGHTS_MAX {
             let most = limits::WEIGHTS_MAX;
@@ -502,21 +508,24 @@ impl Settings {
             ));
         }
         check_lists(values.keys())?;
+
         let has_producer = values.keys().any(|key| key.starts_with(labels::PRODUCER));
         if has_producer && !values.contains_key(labels::GENERATED.key) {
             let remedy = "also set labels.generated=true, or labels.producer=default";
             return Err(format!("a producer needs labels; {remedy}"));
         }
+
         let (after, author) = (changes.to_vec(), author.clone());
         self.history.push_back(Arc::new(SettingsRecord { version, before, after, author }));
         if self.history.len() > limits::SETTINGS_HISTORY_MAX {
             self.history.pop_front();
         }
+
         (self.version, self.values) = (version, values);
         Ok(())
     }
 
-    /// Puts together what a snapshot holds; the audit judges it.
+    /// Rebuilds the settings from a snapshot. The audit validates them.
     pub(crate) fn restore(
         version: u64,
         values: Vec<(Arc<str>, SettingValue, u64)>,
@@ -526,7 +535,7 @@ impl Settings {
         Settings { version, values, history: history.into_iter().map(Arc::new).collect() }
     }
 
-    /// Walks what differs from the default, by key, with the version that set it.
+    /// Iterates in key order over the non-default values, with the version that set each.
     pub(crate) fn stored(&self) -> impl Iterator<Item = (&Arc<str>, SettingValue, u64)> {
         self.values.iter().map(|(key, (value, version))| (key, *value, *version))
     }

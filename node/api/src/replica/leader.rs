@@ -1,7 +1,7 @@
 //! Runs leader-only operations and queries, locally or on the leader.
 //!
-//! Owns the way to the leader: here when this peer leads, else one call over the network. It
-//! retries over elections until a deadline; every call it makes may be repeated without harm.
+//! An operation runs locally if this node leads, and otherwise as one RPC. It is retried across
+//! elections until a deadline, so every operation must be idempotent.
 
 use crate::convert::MemberLiveness;
 use crate::error::{not_changed, unavailable};
@@ -27,12 +27,12 @@ use std::time::Duration;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
-/// Between two attempts to reach a leader.
+/// The delay between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// For one attempt; a leader that is silent for longer is asked again, or another one is.
+/// The timeout of one read request to a remote leader, after which it is retried.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
-/// The way to the leader.
+/// A client for the current leader.
 #[derive(Clone)]
 pub struct Leader {
     /// The cluster's name.
@@ -49,24 +49,25 @@ pub struct Leader {
     pub liveness: Arc<LivenessTable>,
 }
 
-/// What the leader says about the cluster.
+/// The leader's read index and its view of the members' liveness.
 struct LeaderReport {
     read_index: LogIndex,
     opinions: BTreeMap<NodeId, MemberLiveness>,
 }
 
 impl Leader {
-    /// Where the leader listens, as far as this peer knows.
+    /// Returns the leader's address, if known.
     pub(crate) fn address(&self) -> Option<String> {
         let status = self.log.status();
         let status = status.borrow();
         status.leader.and_then(|leader| status.addresses.get(&leader).cloned())
     }
 
-    /// The leader's read index: a view that contains it shows everything that was acknowledged before the question.
+    /// Returns the leader's read index. A view that has reached it includes every write
+    /// acknowledged before the call.
     ///
     /// # Errors
-    /// UNAVAILABLE when no leader answers in time.
+    /// UNAVAILABLE if no leader responds in time.
     pub async fn last_index(&self, within: Duration) -> Result<LogIndex, Status> {
         if mutants::is(Mutant::FollowerReadWithoutIndex) {
             return Ok(LogIndex(0));
@@ -74,10 +75,10 @@ impl Leader {
         Ok(self.word(within, None).await?.read_index)
     }
 
-    /// The leader's opinion of every member and ephemeral worker.
+    /// Returns the liveness of every member and ephemeral worker, as the leader sees it.
     ///
     /// # Errors
-    /// UNAVAILABLE when no leader answers in time.
+    /// UNAVAILABLE if no leader responds in time.
     pub(crate) async fn opinions(
         &self,
         within: Duration,
@@ -93,7 +94,7 @@ impl Leader {
         Ok(self.word(within, Some(roster)).await?.opinions)
     }
 
-    /// Without a roster it has only the read index.
+    /// Gets the leader's report. Without a roster it has only the read index.
     async fn word(&self, within: Duration, roster: Option<Roster>) -> Result<LeaderReport, Status> {
         let ask = |leader| match leader {
             None => self.own_word(roster).boxed(),
@@ -112,14 +113,16 @@ impl Leader {
         if roster == Some(Roster::Permanent) {
             request.metadata_mut().insert(WITHOUT_WORKERS, MetadataValue::from_static("yes"));
         }
+
         let reply = peer.liveness(request).await.map_err(|status| match status.code() {
-            // A read may be repeated whatever came of it, but for another cluster's refusal.
+            // A read is safe to retry after any error, but a rejection by another cluster is final.
             Code::PermissionDenied => status,
             _ => unavailable(errors::leader_unavailable(status.message()), None),
         })?;
+
         let reply = reply.into_inner();
         let opinions: BTreeMap<_, _> = reply.peers.into_iter().map(opinion_of).collect();
-        // An older version's leader tells its own place among the others', and that is all that was acknowledged.
+        // An older leader sends no read index. Its own match index covers every acknowledged write.
         let furthest = || opinions.values().map(|opinion| opinion.matched).max().unwrap_or(0);
         Ok(LeaderReport {
             read_index: LogIndex(reply.read_index.unwrap_or_else(furthest)),
@@ -127,7 +130,7 @@ impl Leader {
         })
     }
 
-    /// What this peer knows as the leader.
+    /// Builds the report locally, as the leader.
     async fn own_word(&self, roster: Option<Roster>) -> Result<LeaderReport, Status> {
         let read_index = self
             .log
@@ -137,13 +140,16 @@ impl Leader {
         let Some(roster) = roster else {
             return Ok(LeaderReport { read_index, opinions: BTreeMap::new() });
         };
+
         let status = self.log.status().borrow().clone();
         let (now, liveness) = (self.clock.now(), self.liveness.get());
         let View { state, applied } = self.log.view_handle().get();
+
         let opinion = |node: &NodeId| {
             if state.admission(*node).is_some() {
                 return opinion_of(liveness.worker(now, *node));
             }
+
             let own = *node == status.node;
             let matched = status.matched.get(node).map_or(0, |index| index.0);
             let matched = if own { status.last_log.max(applied).0 } else { matched };
@@ -163,15 +169,16 @@ impl Leader {
             };
             (*node, opinion)
         };
+
         let opinions = roster.ids(&status, &state).iter().map(opinion).collect();
         Ok(LeaderReport { read_index, opinions })
     }
 
-    /// Changes the membership; a forced change is made though too few voters answer to agree upon it.
+    /// Changes the membership. `force` skips the check that a quorum responds.
     ///
     /// # Errors
-    /// FAILED_PRECONDITION when the leader refuses, UNAVAILABLE when there is none in time, DEADLINE_EXCEEDED when one was
-    /// asked and has not answered: nobody knows then whether the change takes effect.
+    /// FAILED_PRECONDITION if the leader refuses, OUT_OF_RANGE if a learner lags, UNAVAILABLE if no
+    /// leader is found in time, DEADLINE_EXCEEDED if the outcome is unknown.
     pub async fn change(
         &self,
         change: &Change,
@@ -194,7 +201,7 @@ impl Leader {
         };
         let changed = self.retried(within, ask).await;
 
-        // An attempt without a response may have made the change, whatever a later one was told.
+        // An attempt without a response may have made the change, whatever a later one returned.
         let is_unknown =
             |it: &Status| [Code::Unavailable, Code::FailedPrecondition].contains(&it.code());
         match changed {
@@ -235,12 +242,13 @@ impl Leader {
             force: !guards.needs_quorum,
             refuses_two_voters: guards.refuses_two_voters,
         };
-        // One that was asked before may have made it all the same.
+
+        // A refusal restores this flag, since an earlier attempt may have made the change.
         let was_asked = is_asked.swap(true, Ordering::Relaxed);
         match peer.change_members(request).await {
             Ok(_) => Ok(()),
             Err(refusal) => Err(match refusal.code() {
-                // It does not lead any more; the next one is asked.
+                // The node no longer leads; retry on the next leader.
                 Code::FailedPrecondition => {
                     is_asked.store(was_asked, Ordering::Relaxed);
                     unavailable(errors::leader_unavailable(refusal.message()), None)
@@ -250,7 +258,7 @@ impl Leader {
                     errors::membership_change_refused(refusal.message())
                         .status(Code::FailedPrecondition)
                 }
-                // A change may be repeated: it leads to the same members.
+                // A change is idempotent, so it is safe to retry.
                 Code::Unknown | Code::Cancelled => {
                     unavailable(errors::leader_unavailable(refusal.message()), None)
                 }
@@ -273,7 +281,8 @@ impl Leader {
         changed.map_err(|error| not_changed(&error))
     }
 
-    /// Calls until an answer comes that is final, or the time is over. `None` stands for this peer.
+    /// Retries `call` while it returns UNAVAILABLE, until the timeout. It gets `None` for this
+    /// node.
     async fn retried<'a, T>(
         &self,
         within: Duration,
@@ -292,17 +301,19 @@ impl Leader {
                 self.clock.sleep(RETRY_PAUSE).await;
             }
         };
+
         let result = self.clock.timeout(within, attempts).await;
         result.unwrap_or(Err(last))
     }
 
-    /// The leader: itself `None` when it is this peer; nothing when none is known.
+    /// Returns a client for the leader: `Some(None)` if this node leads, `None` if none is known.
     fn reach(&self) -> Option<Option<PeerClient<Line>>> {
         let status = self.log.status().borrow().clone();
         let leader = status.leader?;
         if status.is_leader {
             return Some(None);
         }
+
         let address = status.addresses.get(&leader)?;
         let peer = self.lines.peer(address, Purpose::Control).ok()?;
         Some(Some(peer))

@@ -1,18 +1,17 @@
 //! Decides when a batch of proposals is sent, and how large it is.
 //!
-//! Owns the commands that wait, decides and moves nothing. A command that comes alone leaves at
-//! once; while others are under way it waits a moment for company, because a shared entry costs one
-//! flush.
+//! Holds the pending commands and does no I/O. A command is sent at once if no batch is in flight.
+//! Otherwise it waits briefly for more commands, because a shared entry needs only one flush.
 
 use atelier_state::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How long a command waits for company while others are under way.
+/// How long a command waits for others while a batch is in flight.
 const GATHER: Duration = Duration::from_millis(1);
-/// Commands that are company enough: more save little, and these would wait for nothing.
+/// A batch of this size is sent without waiting: a larger one would save little.
 const GATHER_ENOUGH: usize = 16;
-/// Batches under way. Filled while the log is slow or absent; at the brim commands wait here.
+/// Reached while the log is slow or has no leader. At the limit, commands wait in the batcher.
 pub(super) const BATCHES_IN_FLIGHT_MAX: usize = 8;
 
 /// Commands that wait for a batch.
@@ -30,12 +29,12 @@ struct Pending<T> {
     since: Duration,
 }
 
-/// What to do now.
+/// The event loop's next action.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next<T> {
-    /// Let this batch go.
+    /// Send this batch.
     Send(Vec<T>),
-    /// Wait this long, or until something happens.
+    /// Wait for the next event, at most this long.
     Wait(Option<Duration>),
 }
 
@@ -46,7 +45,7 @@ impl<T> Default for Batcher<T> {
 }
 
 impl<T> Batcher<T> {
-    /// Says whether one more may be pushed.
+    /// Returns whether another command may be pushed.
     pub(super) fn has_room(&self) -> bool {
         self.pending.len() < ENTRY_COMMANDS_MAX && self.pending_bytes < ENTRY_BYTES_MAX
     }
@@ -58,7 +57,7 @@ impl<T> Batcher<T> {
         self.pending.push_back(Pending { item, bytes, since: now });
     }
 
-    /// Notes that a batch has come back.
+    /// Records that a batch has finished.
     pub(super) fn landed(&mut self) {
         assert!(self.in_flight > 0);
         self.in_flight -= 1;
@@ -69,9 +68,10 @@ impl<T> Batcher<T> {
         if self.in_flight == BATCHES_IN_FLIGHT_MAX {
             return Next::Wait(None);
         }
+
         let waited = now.saturating_sub(oldest.since);
-        let is_alone = self.pending.len() < GATHER_ENOUGH && self.has_room();
-        if self.in_flight > 0 && waited < GATHER && is_alone {
+        let is_small = self.pending.len() < GATHER_ENOUGH && self.has_room();
+        if self.in_flight > 0 && waited < GATHER && is_small {
             return Next::Wait(Some(GATHER - waited));
         }
         Next::Send(self.take())
@@ -84,11 +84,13 @@ impl<T> Batcher<T> {
             if batch.len() == ENTRY_COMMANDS_MAX || batch_bytes + first.bytes > ENTRY_BYTES_MAX {
                 break;
             }
+
             let Pending { item, bytes, .. } = self.pending.pop_front().expect("there is a front");
             batch_bytes += bytes;
             self.pending_bytes -= bytes;
             batch.push(item);
         }
+
         assert!(!batch.is_empty());
         self.in_flight += 1;
         batch

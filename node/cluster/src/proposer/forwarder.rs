@@ -1,10 +1,9 @@
 //! Forwards one batch to the leader, and retries until it has replies or every caller has left.
 //!
-//! Owns the attempts. What one attempt tells: replies, *not taken* (nothing was applied), *unknown*
-//! (it may have been), or that there is no point in going on. Only after *unknown* is a command
-//! doubtful, and it stays so.
+//! An attempt ends in one of four ways: replies, *not accepted* (nothing was applied), *unknown*
+//! (it may have been), or *failed*. After *unknown*, a command stays marked `may_be_applied`.
 
-use super::{Ask, ProposeFailure, ProposerParts, ProposerSettings};
+use super::{Proposal, ProposeFailure, ProposerParts, ProposerSettings};
 use crate::peer_service::LEADER_METADATA;
 use atelier_codec::{command_to_proto, reply_from_proto};
 use atelier_ports::{ProposeError, Proposed, Purpose, RaftStatus};
@@ -19,110 +18,124 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tonic::{Code, Status};
 
-/// Before the first repeat; doubles, up to the next.
+/// The delay before the first retry. It doubles up to `BACKOFF_MAX`.
 const BACKOFF_FIRST: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
-/// After leadership was lost, for replies that are on their way.
+/// How long to wait for replies in flight after this node loses leadership.
 const LOST_LEADERSHIP_GRACE: Duration = Duration::from_millis(250);
 
 #[derive(Clone)]
-pub(super) struct Carrier {
+pub(super) struct Forwarder {
     parts: ProposerParts,
     settings: ProposerSettings,
 }
 
-/// What one attempt told.
+/// The result of one attempt.
 enum Outcome {
     Replies(Proposed),
-    /// Nothing was applied; perhaps somebody else leads, at this address.
-    NotTaken(Option<String>),
+    /// Nothing was applied. Holds the leader's address, if the response named one.
+    NotAccepted(Option<String>),
     Unknown(String),
-    /// Nothing was applied, and a repeat is of no use.
-    Hopeless(ProposeFailure),
+    /// Nothing was applied, and a retry would fail too.
+    Failed(ProposeFailure),
 }
 
-/// Where to.
-enum Way {
-    Here,
-    To(String),
-    Nowhere,
+/// Where an attempt is sent.
+enum Route {
+    Local,
+    Remote(String),
+    NoLeader,
 }
 
-impl Carrier {
-    pub(super) fn new(parts: ProposerParts, settings: ProposerSettings) -> Carrier {
-        Carrier { parts, settings }
+impl Forwarder {
+    pub(super) fn new(parts: ProposerParts, settings: ProposerSettings) -> Forwarder {
+        Forwarder { parts, settings }
     }
 
-    pub(super) async fn carry(self: Arc<Self>, mut batch: Vec<Ask>) {
+    pub(super) async fn send(self: Arc<Self>, mut batch: Vec<Proposal>) {
         let mut backoff = BACKOFF_FIRST;
         let mut hint = None;
         let mut is_resent = false;
+
         loop {
-            // Those that gave up need no entry.
-            batch.retain(|ask| !ask.answer.is_closed());
+            // Drop the commands whose callers have stopped waiting.
+            batch.retain(|proposal| !proposal.reply.is_closed());
             if batch.is_empty() {
                 return;
             }
+
             let before = leadership(&self.parts.log.status().borrow());
             match self.attempt(&batch, before, hint.take()).await {
-                Outcome::Replies(proposed) => return answer(batch, proposed, is_resent),
-                Outcome::Hopeless(failure) => return fail(batch, &failure),
-                Outcome::NotTaken(address) => hint = address,
+                Outcome::Replies(proposed) => return deliver(batch, proposed, is_resent),
+                Outcome::Failed(failure) => return fail(batch, &failure),
+                Outcome::NotAccepted(address) => hint = address,
                 Outcome::Unknown(reason) => {
                     tracing::debug!(reason, commands = batch.len(), "outcome unknown, repeats");
-                    batch = give_up_unrepeatable(batch, &reason);
+                    batch = fail_non_retryable(batch, &reason);
                     is_resent = !FeatureBug::ResendRefused.is_on();
                 }
             }
-            // A new leader may have been asked a moment too early; what its predecessor's silence
-            // cost says nothing about it.
-            let is_another = self.wait(before, backoff).await;
-            backoff = if is_another { BACKOFF_FIRST } else { (backoff * 2).min(BACKOFF_MAX) };
+
+            // Reset the backoff for a new leader: it may need only a moment to become ready, and
+            // its predecessor's timeouts say nothing about it.
+            let leader_changed = self.wait(before, backoff).await;
+            backoff = if leader_changed { BACKOFF_FIRST } else { (backoff * 2).min(BACKOFF_MAX) };
         }
     }
 
-    async fn attempt(&self, batch: &[Ask], before: Leadership, hint: Option<String>) -> Outcome {
-        let way = match way(&self.parts.log.status().borrow(), hint) {
-            Ok(way) => way,
-            Err(failure) => return Outcome::Hopeless(failure),
+    async fn attempt(
+        &self,
+        batch: &[Proposal],
+        before: Leadership,
+        hint: Option<String>,
+    ) -> Outcome {
+        let route = match route(&self.parts.log.status().borrow(), hint) {
+            Ok(route) => route,
+            Err(failure) => return Outcome::Failed(failure),
         };
-        if matches!(way, Way::Nowhere) {
-            return Outcome::NotTaken(None);
+        if matches!(route, Route::NoLeader) {
+            return Outcome::NotAccepted(None);
         }
-        let doubts: Vec<bool> =
-            batch.iter().map(|ask| ask.doubtful.swap(true, Ordering::SeqCst)).collect();
-        let commands = batch.iter().map(|ask| ask.command.clone()).collect();
+
+        let earlier_flags: Vec<bool> = batch
+            .iter()
+            .map(|proposal| proposal.may_be_applied.swap(true, Ordering::SeqCst))
+            .collect();
+        let commands = batch.iter().map(|proposal| proposal.command.clone()).collect();
         let now = self.parts.clock.now();
-        let latest = batch.iter().map(|ask| ask.deadline).max().unwrap_or(now);
+        let latest = batch.iter().map(|proposal| proposal.deadline).max().unwrap_or(now);
         let within = latest.saturating_sub(now);
-        let outcome = match way {
-            Way::Here => self.propose_here(commands, within).await,
-            Way::To(address) => tokio::select! {
+
+        let outcome = match route {
+            Route::Local => self.propose_locally(commands, within).await,
+            Route::Remote(address) => tokio::select! {
                 biased;
                 outcome = self.forward(&address, commands, within) => outcome,
-                // One that is frozen would keep the call for all its time.
-                () = self.another_leads(before) => {
+                // A frozen leader would hold the request until its timeout.
+                () = self.wait_for_new_leader(before) => {
                     Outcome::Unknown("the leader changed meanwhile".to_owned())
                 }
             },
-            Way::Nowhere => unreachable!("left above"),
+            Route::NoLeader => unreachable!("left above"),
         };
-        if matches!(outcome, Outcome::NotTaken(_) | Outcome::Hopeless(_)) {
-            for (ask, doubt) in batch.iter().zip(doubts) {
-                ask.doubtful.store(doubt, Ordering::SeqCst);
+
+        if matches!(outcome, Outcome::NotAccepted(_) | Outcome::Failed(_)) {
+            for (proposal, earlier) in batch.iter().zip(earlier_flags) {
+                proposal.may_be_applied.store(earlier, Ordering::SeqCst);
             }
         }
         outcome
     }
 
-    async fn propose_here(&self, commands: Vec<Command>, within: Duration) -> Outcome {
+    async fn propose_locally(&self, commands: Vec<Command>, within: Duration) -> Outcome {
         let expected = commands.len();
         let mut status = self.parts.log.status();
         let lost = async {
-            // An error means that the log is gone, which is a loss too.
+            // An error means that the log is gone, which also ends the leadership.
             let _ = status.wait_for(|status| !status.is_leader).await;
             self.parts.clock.sleep(LOST_LEADERSHIP_GRACE).await;
         };
+
         let result = tokio::select! {
             biased;
             result = self.parts.log.propose(commands) => result,
@@ -131,6 +144,7 @@ impl Carrier {
                 return Outcome::Unknown("no quorum answered in time".to_owned());
             }
         };
+
         match result {
             Ok(proposed) if proposed.replies.len() == expected => Outcome::Replies(proposed),
             Ok(proposed) => {
@@ -138,13 +152,11 @@ impl Carrier {
                 Outcome::Unknown(format!("{got} replies to {expected} commands"))
             }
             Err(ProposeError::NotLeader { leader }) => {
-                Outcome::NotTaken(leader.map(|(_, address)| address))
+                Outcome::NotAccepted(leader.map(|(_, address)| address))
             }
-            Err(ProposeError::Refused(reason)) => {
-                Outcome::Hopeless(ProposeFailure::Refused(reason))
-            }
+            Err(ProposeError::Refused(reason)) => Outcome::Failed(ProposeFailure::Refused(reason)),
             Err(ProposeError::Unknown(reason)) => Outcome::Unknown(reason),
-            // Its outcome is unknown, and the next attempt finds the reason in the status.
+            // The outcome is unknown. The next attempt finds the reason in the status.
             Err(ProposeError::Stopped(reason)) => Outcome::Unknown(reason),
         }
     }
@@ -156,22 +168,24 @@ impl Carrier {
             Ok(peer) => peer,
             Err(error) => {
                 tracing::warn!(%error, "the leader cannot be called");
-                return Outcome::NotTaken(None);
+                return Outcome::NotAccepted(None);
             }
         };
+
         let commands = commands.iter().map(command_to_proto).collect();
         let cluster = self.settings.cluster.clone();
         let mut request = tonic::Request::new(ProposeRequest { cluster, commands });
         request.set_timeout(within);
+
         match self.parts.clock.timeout(within, peer.propose(request)).await {
-            Some(Ok(reply)) => replies(reply.into_inner(), expected),
-            Some(Err(status)) => refusal(&status),
+            Some(Ok(reply)) => outcome_of_reply(reply.into_inner(), expected),
+            Some(Err(status)) => outcome_of_error(&status),
             None => Outcome::Unknown("the leader did not answer in time".to_owned()),
         }
     }
 
-    /// Returns when this node has another leader than before.
-    async fn another_leads(&self, before: Leadership) {
+    /// Completes when a leader is known and the leadership differs from `before`.
+    async fn wait_for_new_leader(&self, before: Leadership) {
         let mut status = self.parts.log.status();
         let changed = |status: &RaftStatus| status.leader.is_some() && leadership(status) != before;
         if status.wait_for(changed).await.is_err() {
@@ -179,12 +193,12 @@ impl Carrier {
         }
     }
 
-    /// Waits for another leader, but no longer than the back-off with its jitter; says whether one
-    /// came.
+    /// Waits for a leadership change, at most for the jittered backoff. Returns whether one came.
     async fn wait(&self, before: Leadership, backoff: Duration) -> bool {
         let mut random = [0; 1];
         self.parts.entropy.fill(&mut random);
         let wait = backoff / 2 + backoff * u32::from(random[0]) / 512;
+
         let mut status = self.parts.log.status();
         tokio::select! {
             biased;
@@ -194,29 +208,31 @@ impl Carrier {
     }
 }
 
-/// Who leads, and whether this node may propose.
+/// The leader, and whether this node may propose.
 type Leadership = (Option<NodeId>, bool);
 
 fn leadership(status: &RaftStatus) -> Leadership {
     (status.leader, status.is_leader)
 }
 
-fn way(status: &RaftStatus, hint: Option<String>) -> Result<Way, ProposeFailure> {
+fn route(status: &RaftStatus, hint: Option<String>) -> Result<Route, ProposeFailure> {
     if let Some(reason) = &status.stopped {
         return Err(ProposeFailure::Stopped(reason.clone()));
     }
     if status.is_leader {
-        return Ok(Way::Here);
+        return Ok(Route::Local);
     }
+
     let other = status.leader.filter(|leader| *leader != status.node);
     let address = other.and_then(|leader| status.addresses.get(&leader).cloned());
-    // A hint is newer than what this node has heard; it never leads back here.
+
+    // A hint is newer than this node's status. Ignore one that points to this node.
     let own = status.addresses.get(&status.node);
     let hint = hint.filter(|hint| Some(hint) != own);
-    Ok(hint.or(address).map_or(Way::Nowhere, Way::To))
+    Ok(hint.or(address).map_or(Route::NoLeader, Route::Remote))
 }
 
-fn replies(reply: ProposeReply, expected: usize) -> Outcome {
+fn outcome_of_reply(reply: ProposeReply, expected: usize) -> Outcome {
     let got = reply.replies.len();
     let read: Result<Vec<_>, _> = reply.replies.into_iter().map(reply_from_proto).collect();
     match read {
@@ -228,18 +244,18 @@ fn replies(reply: ProposeReply, expected: usize) -> Outcome {
     }
 }
 
-/// Reads a status. Whatever does not say for certain that nothing was applied is unknown.
-fn refusal(status: &Status) -> Outcome {
+/// Classifies a gRPC error. The outcome is unknown unless nothing can have been applied.
+fn outcome_of_error(status: &Status) -> Outcome {
     match status.code() {
         Code::FailedPrecondition => {
             let leader = status.metadata().get(LEADER_METADATA);
-            Outcome::NotTaken(leader.and_then(|text| text.to_str().ok()).map(str::to_owned))
+            Outcome::NotAccepted(leader.and_then(|text| text.to_str().ok()).map(str::to_owned))
         }
-        Code::ResourceExhausted => Outcome::NotTaken(None),
+        Code::ResourceExhausted => Outcome::NotAccepted(None),
         Code::InvalidArgument | Code::PermissionDenied => {
-            Outcome::Hopeless(ProposeFailure::Refused(status.message().to_owned()))
+            Outcome::Failed(ProposeFailure::Refused(status.message().to_owned()))
         }
-        _ if never_connected(status) => Outcome::NotTaken(None),
+        _ if never_connected(status) => Outcome::NotAccepted(None),
         code => Outcome::Unknown(format!("the leader answered {code:?}: {}", status.message())),
     }
 }
@@ -255,37 +271,40 @@ fn never_connected(status: &Status) -> bool {
     false
 }
 
-/// Answers those which must not be repeated: each AllocateNode that is applied reserves another id.
-fn give_up_unrepeatable(batch: Vec<Ask>, reason: &str) -> Vec<Ask> {
-    let (unrepeatable, rest) =
-        batch.into_iter().partition(|ask| matches!(ask.command.action(), Command::AllocateNode(_)));
-    fail(unrepeatable, &ProposeFailure::Unknown(reason.to_owned()));
+/// Fails the commands that must not be retried: each applied `AllocateNode` reserves another id.
+fn fail_non_retryable(batch: Vec<Proposal>, reason: &str) -> Vec<Proposal> {
+    let (non_retryable, rest) = batch
+        .into_iter()
+        .partition(|proposal| matches!(proposal.command.action(), Command::AllocateNode(_)));
+    fail(non_retryable, &ProposeFailure::Unknown(reason.to_owned()));
     rest
 }
 
-fn answer(batch: Vec<Ask>, proposed: Proposed, is_resent: bool) {
+fn deliver(batch: Vec<Proposal>, proposed: Proposed, is_resent: bool) {
     assert_eq!(batch.len(), proposed.replies.len());
-    for (ask, reply) in batch.into_iter().zip(proposed.replies) {
+    for (proposal, reply) in batch.into_iter().zip(proposed.replies) {
         let outcome = match reply {
             Reply::Refused(refusal) if is_resent => Err(ProposeFailure::Unknown(format!(
                 "the first attempt got no response, and a retry was refused ({refusal})"
             ))),
             reply => Ok((proposed.log_index, reply)),
         };
-        // The caller may have given up meanwhile.
-        let _ = ask.answer.send(outcome);
+
+        // The caller may have stopped waiting.
+        let _ = proposal.reply.send(outcome);
     }
 }
 
-fn fail(batch: Vec<Ask>, failure: &ProposeFailure) {
-    for ask in batch {
+fn fail(batch: Vec<Proposal>, failure: &ProposeFailure) {
+    for proposal in batch {
         let failure = match failure {
-            // What an earlier attempt may have done is not undone by the last one.
-            failure if ask.doubtful.load(Ordering::SeqCst) => {
+            // An earlier attempt may have been applied, although the last one failed.
+            failure if proposal.may_be_applied.load(Ordering::SeqCst) => {
                 ProposeFailure::Unknown(failure.to_string())
             }
             failure => failure.clone(),
         };
-        let _ = ask.answer.send(Err(failure));
+
+        let _ = proposal.reply.send(Err(failure));
     }
 }

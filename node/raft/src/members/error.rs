@@ -5,30 +5,30 @@ use crate::types::TypeConfig;
 use atelier_state::NodeId;
 use openraft::errors::{ClientWriteError, RaftError};
 
-/// Why the members stayed as they were.
+/// Why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeMembersError {
-    /// Another node leads, or none does; ask the one that does.
+    /// This node is not the leader; retry on the leader.
     #[error("this node is not the leader, so it cannot change the members")]
     NotLeader {
-        /// Who leads and where it listens, as far as this node knows.
+        /// The leader and its address, if known.
         leader: Option<(NodeId, String)>,
     },
-    /// Without it nobody could decide anything.
+    /// The cluster needs at least one voter.
     #[error("node {0} is the last voter; promote another one first")]
     LastVoter(NodeId),
-    /// Those who answer are too few to agree upon the change, or upon anything after it. The change would wait in the
-    /// log, and every later write behind it.
+    /// Too few voters respond for a quorum, before or after the change. It would stay uncommitted
+    /// and block every later write.
     #[error(
         "{answer} of {voters} voters would respond, and a quorum is {}; first start {}, or remove the members that are permanently lost",
         .voters / 2 + 1, named(.silent)
     )]
     NoQuorum {
-        /// How many would answer.
+        /// The number of voters that respond.
         answer: usize,
-        /// How many would vote.
+        /// The total number of voters.
         voters: usize,
-        /// Those who would vote and do not answer.
+        /// The unresponsive voters.
         silent: Vec<NodeId>,
     },
     /// No such member.
@@ -36,52 +36,52 @@ pub enum ChangeMembersError {
         "node {0} is not a member: it was never added, or has left; `atelier member list` shows the members"
     )]
     UnknownNode(NodeId),
-    /// The member listens elsewhere. Two processes under one id would split the cluster.
+    /// The member has another address. Two processes with one id would split the cluster.
     #[error("node {node} is a member at {found}, not at {asked}; remove it and add a new node id")]
     OtherAddress {
         /// The member.
         node: NodeId,
-        /// Where it listens.
+        /// Its address in the membership.
         found: String,
-        /// Where it was said to listen.
+        /// The address in the request.
         asked: String,
     },
-    /// The node does not answer, so nobody says which disk it would vote with.
+    /// The node does not respond, so its disk id cannot be recorded.
     #[error("node {node} at {address} does not respond ({reason}); start it and let it catch up")]
     Silent {
-        /// Who should vote.
+        /// The node to promote.
         node: NodeId,
-        /// Where it should listen.
+        /// Its address.
         address: String,
-        /// What was heard instead.
+        /// The error of the request.
         reason: String,
     },
-    /// The learner has not come far enough; wait until it has.
+    /// The learner lags too far; retry when it has caught up.
     #[error("node {node} is {entries} entries behind; promote it when it has caught up")]
     Behind {
         /// The learner.
         node: NodeId,
-        /// How far it is behind.
+        /// Its lag.
         entries: u64,
     },
-    /// The node that should leave stays in, or the one that should come is not there.
+    /// A node cannot replace itself.
     #[error("node {leaves} cannot be replaced by itself; add the new node first")]
     SameNode {
-        /// Both.
+        /// The node that was named twice.
         leaves: NodeId,
     },
-    /// The node that should come into the place of another has one of its own.
+    /// The replacement is already a voter.
     #[error(
         "node {0} is already a voter, so using it as a replacement would shrink the cluster; add a new node, or remove the one that should leave"
     )]
     Votes(NodeId),
-    /// Another change is under way, or the leader is too new; try again shortly.
+    /// Another change is in progress, or the leader was just elected; retry shortly.
     #[error("the members cannot be changed right now: {0}; try again")]
     Busy(String),
-    /// The outcome is unknown: look at the members, and ask again where they are not as they should be.
+    /// The outcome is unknown: check the membership, and retry if it has not changed.
     #[error("the outcome is unknown: {0}; check `atelier member list`, then retry")]
     Unknown(String),
-    /// This node takes no part any more.
+    /// This node has stopped participating.
     #[error("the node stopped participating: {0}")]
     Stopped(String),
 }
