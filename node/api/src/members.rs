@@ -231,10 +231,10 @@ impl Members {
             self.replica.confirm_caller(deadline).await?;
             self.check_permanent(node)?;
             let guards = Guards::new(request.force, request.accept_two_voters);
-            self.check_pair(guards, deadline, |voters| voters.insert(node)).await?;
+            self.check_pair(&guards, deadline, |voters| voters.insert(node)).await?;
             let is_repeat = self.replica.raft_status().voters.contains(&node);
             let change = Change::Promote(node);
-            let change = self.replica.leader.change_guarded(&change, guards, deadline);
+            let change = self.replica.leader.change_guarded(&change, &guards, deadline);
             let promoted = match is_repeat {
                 true => change.await,
                 false => {
@@ -273,14 +273,14 @@ impl Members {
                 return Ok(());
             }
             let begun = self.clock.now();
-            let guards = Guards::new(request.force, request.accept_two_voters);
-            self.check_pair(guards, deadline, |voters| voters.remove(&node)).await?;
+            let mut guards = Guards::new(request.force, request.accept_two_voters);
+            self.check_pair(&guards, deadline, |voters| voters.remove(&node)).await?;
             let mut departure = self.begin_departure(node, deadline);
             if !request.force && !request.skip_hand_over {
-                self.hand_over(&mut departure, None, &author, deadline).await?;
+                guards.staying = self.hand_over(&mut departure, None, &author, deadline).await?;
             }
             let left = deadline.saturating_sub(self.clock.now().saturating_sub(begun));
-            self.replica.leader.change_guarded(&Change::Remove(node), guards, left).await?;
+            self.replica.leader.change_guarded(&Change::Remove(node), &guards, left).await?;
             self.forget_node(node, author, deadline).await?;
             tracing::info!(node = node.0, "member removed");
             Ok(())
@@ -300,7 +300,7 @@ impl Members {
     /// that again under its lock.
     async fn check_pair(
         &self,
-        guards: Guards,
+        guards: &Guards,
         within: Duration,
         change: impl FnOnce(&mut BTreeSet<NodeId>) -> bool,
     ) -> Result<(), Status> {

@@ -411,7 +411,7 @@ impl Peer for PeerService {
         &self,
         request: Request<ChangeMembersRequest>,
     ) -> Result<Response<ChangeMembersReply>, Status> {
-        let ChangeMembersRequest { cluster, change, force, refuses_two_voters } =
+        let ChangeMembersRequest { cluster, change, force, refuses_two_voters, staying } =
             request.into_inner();
         self.check_cluster(&cluster)?;
         self.check_leads()?;

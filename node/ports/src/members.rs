@@ -36,19 +36,22 @@ impl Change {
 }
 
 /// The checks that a change must pass.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Guards {
     /// A majority of the voters must respond, before the change and after it.
     pub needs_quorum: bool,
     /// The number of voters must not become two.
     pub refuses_two_voters: bool,
+    /// These nodes have taken over the data of one that leaves, and must still be members.
+    pub staying: BTreeSet<NodeId>,
 }
 
 impl Guards {
     /// Returns the checks of a request. A forced one has none.
     pub fn new(force: bool, accepts_two_voters: bool) -> Guards {
-        Guards { needs_quorum: !force, refuses_two_voters: !force && !accepts_two_voters }
+        let refuses_two_voters = !force && !accepts_two_voters;
+        Guards { needs_quorum: !force, refuses_two_voters, staying: BTreeSet::new() }
     }
 }
 

@@ -21,7 +21,7 @@ use super::codec::DecodeError;
 use super::network::MESSAGE_BYTES_MAX;
 use atelier_ports::store::COME_BACK;
 use atelier_ports::tasks;
-use atelier_ports::{Dial, Line, Purpose, Store};
+use atelier_ports::{Dial, Line, Purpose, Store, Tree};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::raft_client::RaftClient;
 use atelier_storage::{DiskId, identity};
@@ -157,9 +157,11 @@ impl OwnDisk {
 
         let store = self.store.clone();
         tasks::spawn(async move {
-            let noted = tasks::blocking(move || identity::give_up(store.as_ref(), &reason)).await;
+            let place = store.clone();
+            let noted = tasks::blocking(move || identity::give_up(place.as_ref(), &reason)).await;
+            let is_marked = matches!(noted, Ok(Ok(()))) && store.settled(Tree::Log).await.is_ok();
             drop(marking);
-            if !matches!(noted, Ok(Ok(()))) {
+            if !is_marked {
                 tracing::error!("cannot mark the directory as unusable; do not restart this node");
             }
         });

@@ -121,6 +121,13 @@ async fn checked_turn(
         check_permanent(raft, node)?;
     }
 
+    let members = raft.members().addresses;
+    let is_pending = leaves.is_some_and(|node| members.contains_key(&node));
+    if let Some(gone) = guards.staying.iter().find(|it| is_pending && !members.contains_key(it)) {
+        return Err(MembersError::Refused(format!(
+            "node {gone} was to keep this member's data, but has just been removed; repeat the command"
+        )));
+    }
     let becomes_two = raft.voters_after(leaves, comes).is_some_and(|after| after.len() == 2);
     if guards.refuses_two_voters && becomes_two {
         return Err(MembersError::Refused(TWO_VOTERS.to_owned()));

@@ -105,15 +105,17 @@ pub(crate) fn check_at(command: &Command, level: u32) -> Result<(), Refusal> {
             check_job(charge.job)?;
             length("tenant", charge.tenant.len(), 0..=NAME_BYTES_MAX)
         }
-        Command::OnBehalfOf(_, command) => match **command {
-            Command::OnBehalfOf(..) => Err(invalid("caller", "one", "several")),
-            Command::Identified(..) => Err(invalid("request id", "outermost", "nested")),
-            _ => check_at(command, level),
-        },
-        Command::Identified(_, command) => match **command {
-            Command::Identified(..) => Err(invalid("request id", "one", "several")),
-            _ => check_at(command, level),
-        },
+        Command::OnBehalfOf(_, it) | Command::Identified(_, it) => check_nested(command, it, level),
+    }
+}
+
+fn check_nested(outer: &Command, inner: &Command, level: u32) -> Result<(), Refusal> {
+    match (outer, inner) {
+        (Command::OnBehalfOf(..), Command::OnBehalfOf(..)) => {
+            Err(invalid("caller", "one", "several"))
+        }
+        (_, Command::Identified(..)) => Err(invalid("request id", "outermost", "nested")),
+        _ => check_at(inner, level),
     }
 }
 

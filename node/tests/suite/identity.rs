@@ -23,15 +23,14 @@ fn reconfigure(cluster: &Cluster, id: u64, lines: &str) {
 async fn voter_and_learner() -> Cluster {
     let mut cluster = Cluster::prepare(Setup { peers: 2, engine: false, ..Setup::default() });
     let token = "cluster_token = 'a-token-for-this-test'";
-    reconfigure(&cluster, 1, token);
+    reconfigure(&cluster, 1, &format!("{token}\nnode = 1"));
     reconfigure(&cluster, 2, &format!("{token}\njoin_through = '{}'", cluster.address(1)));
     cluster.start_these(&[1]);
     cluster.start_these(&[2]);
     cluster.client_of(2).submit_request(&picture("a cat", 1, 1)).await.unwrap();
 
     let record = cluster.data_of(1).with_added_extension("members");
-    let system = std::path::Path::new("/var/lib/atelier-members");
-    while !record.exists() && !system.exists() {
+    while !record.exists() {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
     cluster.kill_all();

@@ -108,23 +108,28 @@ impl Replay {
         }
     }
 
+    /// Returns an applied command without its request id; `None` for a later copy.
+    fn first_copy<'a>(
+        &mut self,
+        command: &'a Command,
+        reply: &Reply,
+        before: &State,
+    ) -> Result<Option<&'a Command>, Broken> {
+        let Command::Identified(id, inner) = command else { return Ok(Some(command)) };
+        let step = audit::check_step(before, command, reply, &self.state);
+        step.map_err(|violation| ("audit", violation.to_string()))?;
+
+        let is_copy = before.reply_to(*id).is_some();
+        self.served.count("a resent command is recognised", is_copy);
+        Ok((!is_copy).then_some(inner))
+    }
+
     fn apply(&mut self, index: LogIndex, entry: &Entry) -> Result<(), Broken> {
         let mut given = Vec::new();
         for command in &entry.commands {
             let before = self.state.clone();
             let reply = self.state.apply(index, command);
-            let command = match command {
-                Command::Identified(id, inner) => {
-                    let step = audit::check_step(&before, command, &reply, &self.state);
-                    step.map_err(|violation| ("audit", violation.to_string()))?;
-                    if before.reply_to(*id).is_some() {
-                        self.served.count("a resent command is recognised", true);
-                        continue;
-                    }
-                    &**inner
-                }
-                _ => command,
-            };
+            let Some(command) = self.first_copy(command, &reply, &before)? else { continue };
             match (command.action(), &reply) {
                 (Command::Submit(submit), Reply::Submitted { duplicate: false, .. }) => {
                     self.jobs.entry(submit.parameters.clone()).or_insert(submit.job);

@@ -34,9 +34,9 @@ fn the_primary_fails_over_and_back_after_each_kind_of_outage() {
 
 #[test]
 fn a_flapping_primary_is_kept_out_once_its_hold_exceeds_its_uptime() {
-    let flaps: Vec<_> = (0..7).map(|it| (Site::North, Outage::Lost, 10 + 16 * it, 8)).collect();
+    let flaps: Vec<_> = (0..7).map(|it| (Site::North, Outage::Lost, 10 + 15 * it, 8)).collect();
     let failovers = reached(&plan(&flaps))["the primary fails over"];
-    // The holds are 2, 4 and 8 s, and the primary is up for 8 s at a time.
+    // The holds are 2, 4 and 8 s, and the primary is up for 7 s at a time.
     assert!((2..=3).contains(&failovers), "{failovers}");
 }
 

@@ -5,6 +5,7 @@ use atelier_health::{Message, Unformed};
 
 use super::args::ENDPOINT_DEFAULT;
 use super::context::{Context, PATIENCE_ASK};
+use super::wire_status::Statuses;
 use super::wrong_port;
 use crate::cli::address::same;
 use crate::cli::failure::{Exit, Failure};
@@ -19,6 +20,12 @@ pub(crate) async fn explain(context: &Context, failure: Failure) -> Failure {
     let Ok(client) = context.any_client(PATIENCE_ASK) else { return failure };
     let survey = client.survey().await;
     if survey.statuses().next().is_some() {
+        let causes = Statuses::read(context, &survey).await.warnings();
+        if survey.leader().is_none() && !causes.is_empty() {
+            return failure
+                .why(causes)
+                .hint("`atelier doctor` diagnoses each node and suggests remedies");
+        }
         return explained(failure, &survey);
     }
     if denied(&survey).is_some() {

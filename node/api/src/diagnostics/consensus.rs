@@ -6,7 +6,7 @@ use crate::replica::Replica;
 use atelier_health::node::timers_for;
 use atelier_health::{failure, text, warning};
 use atelier_ports::log::Diagnosis;
-use atelier_proto::client::v1::Finding;
+use atelier_proto::client::v1::{Finding, FindingLevel};
 use atelier_state::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,14 +33,15 @@ fn listed(nodes: &BTreeSet<NodeId>) -> String {
 }
 
 impl Replica {
-    /// Returns the findings for a status.
+    /// Returns what keeps this node from committing, for a status.
     pub(crate) fn consensus_findings(&self) -> Vec<Finding> {
         let slow = self.slow_voter().map(|(node, round_trip)| {
             let [heartbeat, min, max, lease] = timers_for(round_trip);
             let found = text::round_trip_prevents_leader(node, round_trip.as_millis());
             failure(text::check_timing(), found, text::fix_raft_timing(heartbeat, min, max, lease))
         });
-        slow.into_iter().chain(findings(self.log.diagnosis())).collect()
+        let failures = findings(self.log.diagnosis()).into_iter();
+        slow.into_iter().chain(failures.filter(|it| it.level() == FindingLevel::Fail)).collect()
     }
 
     /// Replaces UNAVAILABLE with its cause and remedy, if slow links leave this node without a leader.

@@ -32,10 +32,10 @@ impl Members {
             self.replica.confirm_caller(deadline).await?;
             self.check_permanent(node)?;
             let guards = Guards::new(request.force, request.accept_two_voters);
-            self.check_pair(guards, deadline, |voters| voters.remove(&node)).await?;
+            self.check_pair(&guards, deadline, |voters| voters.remove(&node)).await?;
             let is_repeat = !self.replica.raft_status().voters.contains(&node);
             let change = Change::Demote(node);
-            let change = self.replica.leader.change_guarded(&change, guards, deadline);
+            let change = self.replica.leader.change_guarded(&change, &guards, deadline);
             match is_repeat {
                 true => change.await?,
                 false => {
@@ -70,15 +70,17 @@ impl Members {
             let gives_a_vote = !self.replica.raft_status().learners.contains(&leaves);
             let begun = self.clock.now();
             let mut departure = self.begin_departure(leaves, deadline);
+            let mut guards = Guards::new(request.force, true);
             if !request.force && !request.skip_hand_over {
-                self.hand_over(&mut departure, Some(comes), &author, deadline).await?;
+                guards.staying =
+                    self.hand_over(&mut departure, Some(comes), &author, deadline).await?;
             }
             self.inherit_labels(leaves, comes, &author, deadline).await?;
             let change = Change::Replace(leaves, comes);
             let replace = async {
                 loop {
                     let left = deadline.saturating_sub(self.clock.now().saturating_sub(begun));
-                    match self.replica.leader.change(&change, request.force, left).await {
+                    match self.replica.leader.change_guarded(&change, &guards, left).await {
                         // A newcomer that has only been added needs time.
                         Err(status)
                             if status.code() == Code::OutOfRange && left > CATCH_UP_POLL =>

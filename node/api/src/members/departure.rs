@@ -70,7 +70,7 @@ impl Members {
         self.departures.begin(node, self.clock.now() + deadline + RETRY_WITHIN)
     }
 
-    /// Returns once the staying members store everything that the cluster needs.
+    /// Returns the staying members once they store everything that the cluster needs.
     ///
     /// # Errors
     /// UNAVAILABLE with the progress while they copy; FAILED_PRECONDITION if they cannot.
@@ -80,14 +80,14 @@ impl Members {
         replacement: Option<NodeId>,
         author: &Author,
         deadline: Duration,
-    ) -> Result<(), Status> {
-        self.copy_everything(departure, replacement, deadline).await?;
+    ) -> Result<BTreeSet<NodeId>, Status> {
+        let staying = self.copy_everything(departure, replacement, deadline).await?;
         // Only now, so that the node keeps working during a long copy, and after a refusal.
         if self.must_drain(departure.node) {
             self.drain(departure.node, author.clone(), deadline / 2).await?;
-            self.copy_everything(departure, replacement, deadline).await?;
+            return self.copy_everything(departure, replacement, deadline).await;
         }
-        Ok(())
+        Ok(staying)
     }
 
     async fn copy_everything(
@@ -95,12 +95,12 @@ impl Members {
         departure: &mut Departure<'_>,
         replacement: Option<NodeId>,
         deadline: Duration,
-    ) -> Result<(), Status> {
+    ) -> Result<BTreeSet<NodeId>, Status> {
         let (leaves, within) = (departure.node, deadline / 2);
         self.replica.know_the_newest(within).await?;
         let members = self.replica.raft_status().addresses;
         if !members.contains_key(&leaves) || !may_store(&self.replica.state(), leaves) {
-            return Ok(());
+            return Ok(BTreeSet::new());
         }
         let staying = self.staying(leaves, within).await?;
         let awaited = replacement.filter(|node| *node != leaves && members.contains_key(node));
@@ -121,7 +121,7 @@ impl Members {
                 self.replica.know_the_newest(within).await?;
                 let members = self.replica.raft_status().addresses;
                 if staying.iter().all(|node| members.contains_key(node)) {
-                    return Ok(());
+                    return Ok(staying);
                 }
                 in_progress(leaves, 0, 0, "")
             }

@@ -185,13 +185,13 @@ impl Leader {
         force: bool,
         within: Duration,
     ) -> Result<(), Status> {
-        self.change_guarded(change, Guards::new(force, true), within).await
+        self.change_guarded(change, &Guards::new(force, true), within).await
     }
 
     pub(crate) async fn change_guarded(
         &self,
         change: &Change,
-        guards: Guards,
+        guards: &Guards,
         within: Duration,
     ) -> Result<(), Status> {
         let is_asked = &AtomicBool::new(false);
@@ -216,7 +216,7 @@ impl Leader {
         &self,
         mut peer: PeerClient<Line>,
         change: &Change,
-        guards: Guards,
+        guards: &Guards,
         is_asked: &AtomicBool,
     ) -> Result<(), Status> {
         let change = Some(match change.clone() {
@@ -241,6 +241,7 @@ impl Leader {
             change,
             force: !guards.needs_quorum,
             refuses_two_voters: guards.refuses_two_voters,
+            staying: guards.staying.iter().map(|node| node.0).collect(),
         };
 
         // A refusal restores this flag, since an earlier attempt may have made the change.
@@ -272,11 +273,11 @@ impl Leader {
     async fn change_here(
         &self,
         change: &Change,
-        guards: Guards,
+        guards: &Guards,
         is_asked: &AtomicBool,
     ) -> Result<(), Status> {
         let was_asked = is_asked.swap(true, Ordering::Relaxed);
-        let changed = self.members.change_guarded(change.clone(), guards).await;
+        let changed = self.members.change_guarded(change.clone(), guards.clone()).await;
         is_asked.store(was_asked, Ordering::Relaxed);
         changed.map_err(|error| not_changed(&error))
     }

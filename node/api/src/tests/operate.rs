@@ -182,30 +182,8 @@ async fn a_change_is_never_answered_by_a_view_that_lacks_it() {
     assert_eq!(again.version, before + 1);
 }
 
-/// The proposer repeats a proposal whose answer it has lost, and the repeat is told that the version is another one.
-/// Whether that is its own doing, a view that lags cannot tell.
 #[tokio::test(start_paused = true)]
-async fn a_change_that_was_repeated_inside_is_not_refused_by_a_view_that_lags() {
-    let world = leveled();
-    let expected_version = Some(world.gateway.replica.view().state.settings_version());
-    let change = wire::SettingChange {
-        key: "queue.jobs_max".to_owned(),
-        value: Some(wire::SettingValue { value: Some(wire::setting_value::Value::Number(7)) }),
-    };
-    let set = || {
-        let changes = vec![change.clone()];
-        Request::new(wire::SetSettingsRequest { changes, expected_version, ..Default::default() })
-    };
-    world.log.lag();
-    for _ in 0..2 {
-        let late = world.gateway.set_settings(set()).await.expect_err("it is not seen");
-        assert_eq!(late.code(), Code::DeadlineExceeded, "{}", late.message());
-    }
-}
-
-/// The proposer repeats a proposal whose answer it has lost, and the repeat is told that the job is over.
-#[tokio::test(start_paused = true)]
-async fn a_cancel_that_was_repeated_inside_is_done() {
+async fn a_job_that_another_request_has_just_cancelled_counts_as_cancelled() {
     let world = leveled();
     let job_id = world.submit().await.job_id;
     let job = *world.gateway.replica.view().state.jobs().next().expect("it was submitted").0;
@@ -463,16 +441,16 @@ async fn settings_are_changed_by_compare_and_set() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_whose_answer_was_lost_is_not_told_as_a_conflict() {
+async fn an_equal_change_by_the_same_author_in_the_same_millisecond_is_a_conflict() {
     let world = leveled();
     let value = Some(SettingValue::Number(5));
     let changes = vec![SettingChange { key: "jobs.attempts_max".to_owned(), value }];
     let (who, why) = ("ada".to_owned(), String::new());
     let author = atelier_state::Author { who, why, at_ms: world.gateway.parts.clock.wall_ms() };
-    // The first attempt took effect; the proposer tries again since it does not know.
     let set = SetSettings { expected_version: 0, changes, author };
     world.log.apply(&[Command::SetSettings(set)]);
-    assert_eq!(world.set(Some(0), 5).await.expect("it was made"), 1);
+    let status = world.set(Some(0), 5).await.expect_err("the other has won");
+    assert_eq!(status.code(), Code::FailedPrecondition);
 }
 
 /// Of two that ask the same at the same time one alone made the change: else both believe that the version is theirs.

@@ -8,7 +8,8 @@ use atelier_cluster::proposer::{
 use atelier_ports::Log;
 use atelier_ports::blob_store::MemoryShelf;
 use atelier_state::{
-    AllocateNode, Author, Command, JobId, LogIndex, NodeId, Refusal, RemoveNode, Reply,
+    AllocateNode, Author, Cancel, Command, JobId, LogIndex, NodeId, RaiseFeatures, Refusal,
+    RemoveNode, Reply,
 };
 use futures_util::future::join_all;
 use std::sync::Arc;
@@ -118,6 +119,36 @@ async fn an_unknown_outcome_is_repeated_and_answers_the_first_job() {
     let (_, duplicate) = accepted(peer.proposer.propose(Command::Submit(submit(2))).await);
     assert!(!duplicate);
     assert_eq!(entries(&cluster), 5);
+}
+
+fn cancel(job: u128) -> Command {
+    Command::Cancel(Cancel { job: JobId(job), reason: String::new(), finished_ms: 1 })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resent_command_gets_the_reply_to_its_first_copy() {
+    let (cluster, peer) = peer(Leads::Everyone);
+    cluster.apply(Command::RaiseFeatures(RaiseFeatures { level: 27 }));
+    cluster.apply(Command::Submit(submit(1)));
+
+    cluster.fates([Fate::AppliedUnknown]);
+    let resent = peer.proposer.propose(cancel(1)).await;
+    let another = peer.proposer.propose(cancel(1)).await;
+
+    assert!(matches!(resent, Ok((_, Reply::Done))), "{resent:?}");
+    assert!(matches!(another, Ok((_, Reply::Refused(Refusal::Terminal)))), "{another:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_request_ids_the_refusal_of_a_resent_command_is_an_unknown_outcome() {
+    let (cluster, peer) = peer(Leads::Everyone);
+    cluster.apply(Command::RaiseFeatures(RaiseFeatures { level: 26 }));
+    cluster.apply(Command::Submit(submit(1)));
+
+    cluster.fates([Fate::AppliedUnknown]);
+    let resent = peer.proposer.propose(cancel(1)).await;
+
+    assert!(matches!(resent, Err(ProposeFailure::Unknown(_))), "{resent:?}");
 }
 
 #[tokio::test(start_paused = true)]

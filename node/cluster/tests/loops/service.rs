@@ -107,6 +107,7 @@ async fn whoever_does_not_lead_names_the_leader() {
     cluster.lead(Leads::One(NodeId(2)));
     let change = ChangeMembersRequest {
         refuses_two_voters: false,
+        staying: Vec::new(),
         cluster: name(),
         change: Some(Change::Promote(2)),
         force: false,
@@ -138,6 +139,7 @@ async fn changes_of_membership_are_handed_on_with_their_answers() {
         client
             .change_members(ChangeMembersRequest {
                 refuses_two_voters: false,
+                staying: Vec::new(),
                 cluster: name(),
                 change,
                 force: false,
@@ -175,6 +177,7 @@ async fn another_cluster_is_refused_by_every_call() {
         client
             .change_members(ChangeMembersRequest {
                 refuses_two_voters: false,
+                staying: Vec::new(),
                 cluster: other(),
                 change: None,
                 force: false,

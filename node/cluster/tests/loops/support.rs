@@ -60,7 +60,7 @@ impl Entropy for TestEntropy {
     fn fill(&self, bytes: &mut [u8]) {
         for byte in bytes {
             let state = self.0.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
-            *byte = (state >> 56) as u8;
+            *byte = blake3::hash(&state.to_le_bytes()).as_bytes()[0];
         }
     }
 }
@@ -444,7 +444,7 @@ impl TestPeer {
             log: log.clone(),
             lines: lines.clone(),
             clock: clock.clone(),
-            entropy: Arc::new(TestEntropy::default()),
+            entropy: Arc::new(TestEntropy(log.status().borrow().node.0.into())),
         };
         let settings = ProposerSettings::new(CLUSTER);
         let (proposer, task) = Proposer::spawn(parts, settings, shutdown.clone());

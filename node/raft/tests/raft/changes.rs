@@ -17,7 +17,7 @@ async fn with_learner() -> (Cluster, RaftNode) {
 
 /// Demotes both nodes at once, and returns the refusal of one of them.
 async fn demote_both(leader: &RaftNode, nodes: [u64; 2], guards: Guards) -> String {
-    let demote = |node| leader.change_guarded(Change::Demote(NodeId(node)), guards);
+    let demote = |node| leader.change_guarded(Change::Demote(NodeId(node)), guards.clone());
     match tokio::join!(demote(nodes[0]), demote(nodes[1])) {
         (Ok(()), Err(MembersError::Refused(why))) | (Err(MembersError::Refused(why)), Ok(())) => {
             why
@@ -56,6 +56,22 @@ async fn two_demotions_do_not_leave_two_voters() {
     let refusal = demote_both(&leader, [one, other], Guards::new(false, false)).await;
 
     assert!(refusal.contains("two voters"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_members_that_rely_on_each_other_for_their_data_are_not_both_removed() {
+    let (cluster, leader) = with_learner().await;
+    let [one, _, other] = followers(&cluster).await.map(NodeId);
+    let remove = |node, keeper| {
+        let mut guards = Guards::new(false, true);
+        guards.staying.insert(keeper);
+        leader.change_guarded(Change::Remove(node), guards)
+    };
+
+    let (first, second) = tokio::join!(remove(one, other), remove(other, one));
+
+    assert_eq!(first, Ok(()));
+    assert!(matches!(second, Err(MembersError::Refused(_))), "{second:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

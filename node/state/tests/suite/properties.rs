@@ -261,7 +261,7 @@ enum Op {
     Decline(JobId, Token),
     OfferSlot(JobId, Token),
     OnBehalfOf(Caller, Box<Op>),
-    Identified(u64, Box<Op>),
+    Identified(atelier_state::requests::RequestId, Box<Op>),
     Metered(atelier_state::usage::Consumption, Box<Op>),
     /// The incarnation is the node's, at least 1, plus and minus these.
     Register(RegisterNode, u64, u64),
@@ -326,10 +326,7 @@ impl Op {
             }
             Op::Defer(job, token, cause) => Command::Defer(failure(state, job, &token), cause),
             Op::OnBehalfOf(caller, op) => Command::OnBehalfOf(caller, op.command(state).into()),
-            Op::Identified(nonce, op) => {
-                let id = atelier_state::requests::RequestId::new(LogIndex(0), nonce);
-                Command::Identified(id, op.command(state).into())
-            }
+            Op::Identified(id, op) => Command::Identified(id, op.command(state).into()),
             Op::Metered(consumed, op) => Command::Metered(consumed, op.command(state).into()),
             Op::Decline(job, token) => Command::Decline(job, token.of(state, job)),
             Op::OfferSlot(job, token) => Command::OfferSlot(job, token.of(state, job)),

@@ -184,6 +184,8 @@ fn workers_join_through_a_balancer_that_ends_tls() {
 /// Replaces the cluster with a voter and a learner, as on two machines.
 fn start_pair(cluster: &mut Production) {
     cluster.lose_all_disks();
+    // The witness is gone for good, so the founder must not wait for it.
+    fs::remove_file(cluster.path(&format!("atelier-data-{PRIMARY}.members"))).unwrap();
     let sites = [("a", PRIMARY), ("b", STANDBY)]
         .map(|(name, node)| format!("--site={name}={}", address(cluster, node)));
     let init =

@@ -8,6 +8,7 @@ use atelier_ports::lineage::base_of;
 use atelier_ports::{RaftStatus, tasks};
 use std::collections::BTreeSet;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -20,6 +21,7 @@ const RETRY: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub(super) struct Record {
     cluster: String,
+    data: PathBuf,
     /// Where the file may be, in the order of preference.
     places: [PathBuf; 2],
 }
@@ -30,7 +32,7 @@ impl Record {
         let data: PathBuf = data.components().collect();
         let name = data.to_string_lossy().trim_matches('/').replace('/', "-");
         let places = [Path::new(SYSTEM_DIRECTORY).join(name), data.with_added_extension("members")];
-        Record { cluster: base_of(&config.cluster).to_owned(), places }
+        Record { cluster: base_of(&config.cluster).to_owned(), data, places }
     }
 
     /// Returns the recorded addresses; none if the file is missing, or is of another cluster.
@@ -89,6 +91,13 @@ impl Record {
 
         let text = format!("{}\n{}\n", self.cluster, others.join("\n"));
         let write = |path| atomic::write(path, text.as_bytes(), atomic::SECRET, Durability::Full);
-        write(system).map(|()| drop(std::fs::remove_file(beside))).or_else(|_| write(beside))
+
+        // A node of another user, such as root, leaves the service's directory alone.
+        let owner = |path: &Path| path.metadata().ok().map(|it| it.uid());
+        if owner(Path::new(SYSTEM_DIRECTORY)) != owner(&self.data) || write(system).is_err() {
+            return write(beside);
+        }
+        drop(std::fs::remove_file(beside));
+        Ok(())
     }
 }
