@@ -431,12 +431,9 @@ impl Peer for PeerService {
             }
             None => return Err(Status::invalid_argument("this node does not support the change")),
         };
-        match self
-            .parts
-            .members
-            .change_guarded(change, Guards::new(force, !refuses_two_voters))
-            .await
-        {
+        let mut guards = Guards::new(force, !refuses_two_voters);
+        guards.staying = staying.into_iter().map(NodeId).collect();
+        match self.parts.members.change_guarded(change, guards).await {
             Ok(()) => Ok(Response::new(ChangeMembersReply {})),
             Err(MembersError::NotLeader { leader }) => Err(not_leader(leader)),
             Err(error @ MembersError::Behind(_)) => Err(Status::out_of_range(error.to_string())),

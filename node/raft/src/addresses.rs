@@ -12,13 +12,14 @@ use super::disk_identity::{self, address_of, disk_of};
 use super::node::RaftNode;
 use super::options::RaftOptions;
 use super::types::Raft;
-use atelier_ports::{Dial, RaftStatus, tasks};
-use atelier_proto::peer::v1::DiskRequest;
+use atelier_ports::{Dial, Purpose, RaftStatus, tasks};
+use atelier_proto::peer::v1::{DiskRequest, Holder, Prober};
 use atelier_state::NodeId;
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, Precondition};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
@@ -28,6 +29,8 @@ use tokio::time::{Instant, timeout};
 const ANNOUNCEMENT_LASTS: Duration = Duration::from_secs(15);
 /// For checking and recording one announcement.
 const FOLLOW_MAX: Duration = Duration::from_secs(5);
+/// For the response of a member's address, with a new connection over a slow link.
+const HOLDER_MAX: Duration = Duration::from_secs(3);
 /// Announcements that are checked at a time. Further ones are dropped, and their senders repeat them.
 const CHECKS_MAX: usize = 16;
 
@@ -95,6 +98,34 @@ impl Moves {
 
     pub(super) fn own_address(&self) -> &str {
         &self.options.address
+    }
+
+    /// Names a prober by its IP address if it claims the member's, as a clone of a whole machine does.
+    pub(super) fn locate(&self, mut prober: Prober, sender: Option<SocketAddr>) -> Prober {
+        let is_claimed = self.recorded(prober.node).is_some_and(|(_, at)| at == prober.address);
+        if let Some(sender) = sender.filter(|_| is_claimed) {
+            prober.address = sender.ip().to_string();
+        }
+        prober
+    }
+
+    /// Asks which process runs at a prober's recorded address, and tells it of the prober.
+    pub(super) async fn find_holder(&self, prober: Prober) -> Option<Holder> {
+        let (membership_index, address) = self.recorded(prober.node)?;
+        let (cluster, to) = (self.options.cluster.clone(), prober.node);
+        let request = DiskRequest { cluster, to, prober: Some(prober), ..Default::default() };
+        let line = self.dial.line(&address, Purpose::Control).ok()?;
+        let report = disk_identity::send_over(line, request, HOLDER_MAX).await.ok()?;
+
+        let disk = report.id?.as_bytes().to_vec().into();
+        Some(Holder { membership_index, address, disk, process: report.process })
+    }
+
+    /// Returns the log index of the membership, and a member's address there.
+    pub(super) fn recorded(&self, node: u64) -> Option<(u64, String)> {
+        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
+        let address = address_of(membership.membership().get_node(&node)?).to_owned();
+        Some((membership.log_id().map_or(0, |id| id.index()), address))
     }
 
     /// Handles an announcement. With `may_relay`, a follower passes it on to its leader.
@@ -166,7 +197,7 @@ impl Moves {
 
     async fn announce(&self, moved_node: u64, address: &str, to: u64, at: &str) {
         let (cluster, moved_to) = (self.options.cluster.clone(), address.to_owned());
-        let request = DiskRequest { cluster, to, moved_node, moved_to, prober: None };
+        let request = DiskRequest { cluster, to, moved_node, moved_to, ..Default::default() };
         drop(disk_identity::send(self.dial.as_ref(), at, request).await);
     }
 }

@@ -27,7 +27,6 @@ use atelier_proto::peer::v1::raft_client::RaftClient;
 use atelier_storage::{DiskId, identity};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -68,8 +67,8 @@ pub(super) struct DiskReport {
     pub(super) address: String,
     /// Its process id; empty from a version that does not report it.
     pub(super) process: Bytes,
-    /// The log index of its membership, and the prober's address there.
-    pub(super) prober_address: (u64, String),
+    /// What it finds at the prober's address, if that was asked for.
+    pub(super) holder: Option<pb::Holder>,
 }
 
 impl OwnDisk {
@@ -80,16 +79,12 @@ impl OwnDisk {
     }
 
     /// Records a prober that runs on a copy of this disk.
-    pub(super) fn note_prober(&self, prober: &pb::Prober, own: &str, sender: Option<SocketAddr>) {
+    pub(super) fn note_prober(&self, prober: &pb::Prober) {
         if prober.disk != self.id.as_bytes() || prober.process == self.process {
             return;
         }
 
-        // A clone of the whole machine has this node's configuration.
-        let place = match sender {
-            Some(sender) if prober.address == own => sender.ip().to_string(),
-            _ => prober.address.clone(),
-        };
+        let place = prober.address.clone();
         tracing::warn!(place, "a copy of this node's data directory was started");
         *self.clone.lock().unwrap_or_else(PoisonError::into_inner) = Some((place, Instant::now()));
     }
@@ -279,7 +274,7 @@ pub(super) async fn send_over(
                 blank: reply.blank,
                 address: reply.address,
                 process: reply.process,
-                prober_address: (reply.membership_index, reply.prober_address),
+                holder: reply.holder,
             })
         }
         // A version without disk ids participates unchecked.

@@ -54,6 +54,7 @@ mod runtime;
 mod scrub;
 mod service;
 mod snapshots;
+mod stall;
 mod status;
 #[cfg(test)]
 mod suite;

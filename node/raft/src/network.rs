@@ -49,7 +49,7 @@ pub(super) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Appends buffered between openraft and the connection. At the limit, replication waits.
 const APPENDS_WAITING_MAX: usize = 4;
 /// The timeout for the reply to an append, allowing for a slow disk.
-const APPEND_REPLY_MS: u64 = 5_000;
+pub(super) const APPEND_REPLY_MS: u64 = 5_000;
 /// The timeout for opening the append stream.
 const APPEND_OPEN_MS: u64 = 2_000;
 /// The slowest assumed rate of installing a snapshot, during which a follower reports no progress.

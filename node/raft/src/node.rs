@@ -259,7 +259,7 @@ impl Inner {
             doubts: self.doubts.clone(),
         };
         let probe = Probe {
-            raft: raft.clone(),
+            moves: self.moves.clone(),
             options: options.clone(),
             dial: dial.clone(),
             disk: self.disk.clone(),

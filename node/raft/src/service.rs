@@ -5,7 +5,7 @@
 
 use super::addresses::Moves;
 use super::codec::{self, DecodeError, SnapshotHead};
-use super::disk_identity::{OwnDisk, address_of};
+use super::disk_identity::OwnDisk;
 use super::fast_failover::Doubts;
 use super::network::MESSAGE_BYTES_MAX;
 use super::snapshots::{Received, SnapshotData};
@@ -220,18 +220,21 @@ impl raft_server::Raft for RaftService {
 
         check_node(self.disk.node, request.to)?;
         let blank = !self.raft.is_initialized().await.map_err(stopped)?;
-        let prober = request.prober.unwrap_or_default();
-        self.disk.note_prober(&prober, self.moves.own_address(), sender);
+        let mut holder = None;
+        if let Some(prober) = request.prober {
+            let prober = self.moves.locate(prober, sender);
+            self.disk.note_prober(&prober);
+            if request.wants_holder {
+                holder = self.moves.find_holder(prober).await;
+            }
+        }
 
-        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
-        let member = membership.membership().get_node(&prober.node);
         Ok(Response::new(pb::DiskReply {
             disk: Bytes::copy_from_slice(self.disk.id.as_bytes()),
             blank,
             address: self.moves.own_address().to_owned(),
             process: self.disk.process.clone(),
-            prober_address: member.map(|it| address_of(it).to_owned()).unwrap_or_default(),
-            membership_index: membership.log_id().map_or(0, |id| id.index()),
+            holder,
         }))
     }
 

@@ -30,7 +30,7 @@ struct HeardOf {
     committed: u64,
     // The peers that refused the connection for this leader's last heartbeat.
     refusing: BTreeSet<NodeId>,
-    // Whether this node leads, and has had no quorum for a whole lease.
+    // Whether this node leads, and cannot commit.
     lacks_quorum: bool,
 }
 
@@ -127,7 +127,7 @@ impl Sources {
             news,
             counts: counts(metrics, heard),
             matched: matched.map(|(_, matched)| index(*matched).0).sum(),
-            acked: leads && is_acked(metrics, options),
+            acked: leads && is_acked(metrics, options) && !heard.lacks_quorum(),
             follows: leads || follows(options, heard),
             refusing: heard.refusing(leads),
         }
@@ -293,7 +293,7 @@ pub(super) fn status_of(
             .collect(),
         refusing: heard.refusing(leads),
         matched: replication.map(|(id, matched)| (NodeId(*id), index(*matched))).collect(),
-        quorum_acked: leads && is_acked(metrics, options),
+        quorum_acked: leads && is_acked(metrics, options) && !heard.lacks_quorum(),
         stopped: metrics.running_state.as_ref().err().map(|fatal| match fatal {
             Fatal::Stopped => SHUT_DOWN.to_owned(),
             fatal => fatal.to_string(),

@@ -29,6 +29,12 @@ impl RequestId {
     }
 }
 
+/// Whether a submission was recognised by its own id or key. Its reply may name the index of its
+/// entry, so each copy is judged anew.
+pub(crate) fn is_repeat(reply: &Reply) -> bool {
+    matches!(reply, Reply::Submitted { duplicate: true, .. })
+}
+
 impl State {
     /// Returns the reply to a command that was applied recently.
     pub fn reply_to(&self, id: RequestId) -> Option<&Reply> {
@@ -47,6 +53,10 @@ impl State {
         }
 
         let reply = self.execute(index, command)?;
+        if is_repeat(&reply) {
+            return Ok(reply);
+        }
+
         self.requests.insert(id, reply.clone());
         if self.requests.len() > REQUESTS_MAX {
             let (oldest, _) = *self.requests.get_min().expect("it is not empty");

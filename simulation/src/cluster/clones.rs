@@ -6,6 +6,7 @@ use super::network::SimulatedDial;
 use super::rest::Machine;
 use atelier_peer::peer::{Peer, StartError};
 use atelier_ports::tasks::Group;
+use atelier_ports::{Dial, DialError, Line, Purpose};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -58,7 +59,21 @@ async fn start(
     }
 
     let dial = SimulatedDial { network: context.network.clone(), from: address(MACHINE) };
+    let dial = OwnName { dial, name: config.listen.advertise.clone() };
     let (outside, overrides) = (copy.outside(life, Arc::new(dial)), copy.overrides(life));
     let starting = async move { Peer::start_with(&config, outside, None, overrides).await };
     group.spawn(starting).await.expect("its group is killed only afterwards")
+}
+
+/// Resolves the machine's own name to itself, as `/etc/hosts` does.
+struct OwnName {
+    dial: SimulatedDial,
+    name: String,
+}
+
+impl Dial for OwnName {
+    fn line(&self, to: &str, purpose: Purpose) -> Result<Line, DialError> {
+        let resolved = if to == self.name { &self.dial.from } else { to };
+        self.dial.line(resolved, purpose)
+    }
 }

@@ -52,8 +52,13 @@ impl Plan {
     fn add_partial_partition(&mut self, rng: &mut Rng, at_ms: u64) {
         let mut others = self.shuffled(rng);
         let first = others.remove(0);
-        if rng.chance(70) {
-            self.add_lasting(at_ms, FaultKind::Crash { peer: others.remove(0) });
+        let kind = match rng.below(3) {
+            // Its heartbeats succeed, but it cannot count itself.
+            0 => FaultKind::SlowDisk { peer: first, by_ms: FAULT_MS - 2_000 },
+            _ => FaultKind::Crash { peer: others.remove(0) },
+        };
+        if rng.chance(80) {
+            self.add_lasting(at_ms, kind);
         }
         for second in others.into_iter().take(rng.between(1..=2) as usize) {
             self.add_lasting(at_ms, FaultKind::Unlink { first, second });

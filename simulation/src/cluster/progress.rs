@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The longest time without a write, at the default timers.
-const BOUND_MS: u64 = 5_000;
+/// The longest time without a write, at the default timers. A hung disk takes 5 s to notice.
+const BOUND_MS: u64 = 8_000;
 /// Between two samples, each of which proposes a write.
 const SAMPLE_MS: u64 = 500;
 

@@ -101,6 +101,24 @@ async fn a_node_that_was_removed_is_told_so_and_one_that_is_not_known_yet_is_not
 }
 
 #[tokio::test]
+async fn a_forwarded_change_keeps_its_guards() {
+    let Served { peer, mut client, .. } = served().await;
+    let change = ChangeMembersRequest {
+        cluster: name(),
+        change: Some(Change::Remove(2)),
+        force: false,
+        refuses_two_voters: true,
+        staying: vec![3],
+    };
+
+    client.change_members(change).await.unwrap();
+
+    let guards = "Guards { needs_quorum: true, refuses_two_voters: true, staying: {NodeId(3)} }";
+    assert_eq!(peer.members.0.lock().unwrap()[0], guards);
+    peer.end().await;
+}
+
+#[tokio::test]
 async fn whoever_does_not_lead_names_the_leader() {
     let Served { cluster, peer, mut client } = served().await;
     cluster.log_at(2, "http://127.0.0.1:2222");

@@ -349,6 +349,25 @@ impl Dial for TestDial {
 pub struct NotedMembers(pub Mutex<Vec<String>>);
 
 impl Members for NotedMembers {
+    fn change_guarded(
+        &self,
+        change: atelier_ports::members::Change,
+        guards: atelier_ports::members::Guards,
+    ) -> BoxFuture<'_, Result<(), MembersError>> {
+        use atelier_ports::members::Change::*;
+        if guards.refuses_two_voters || !guards.staying.is_empty() {
+            self.0.lock().unwrap().push(format!("{guards:?}"));
+        }
+        match change {
+            AddLearner(node, address) => self.add_learner(node, address),
+            Promote(node) => self.promote(node),
+            Remove(node) => self.remove(node),
+            Demote(node) => self.demote(node),
+            Replace(leaves, comes) => self.replace(leaves, comes),
+            Transfer(to, avoided) => self.transfer(to, avoided),
+        }
+    }
+
     fn check_quorum(
         &self,
         _leaves: Option<NodeId>,

@@ -38,6 +38,8 @@ pub(crate) struct Turn<'a> {
     raft: &'a Raft,
     /// The membership that the checks see. A change fails if there is another by then.
     membership: Option<LogId>,
+    /// The membership before its first change.
+    first: Option<LogId>,
     _lock: MutexGuard<'a, ()>,
 }
 
@@ -49,7 +51,7 @@ impl Changes {
     /// Waits for the lock, and finishes what an earlier change has left.
     pub(crate) async fn turn(&self) -> Result<Turn<'_>, ChangeMembersError> {
         let lock = self.lock.lock().await;
-        let mut turn = Turn { raft: &self.raft, membership: None, _lock: lock };
+        let mut turn = Turn { raft: &self.raft, membership: None, first: None, _lock: lock };
         turn.settle().await?;
 
         let mut sets = self.voter_sets();
@@ -58,6 +60,7 @@ impl Changes {
             turn.change(ChangeMembers::ReplaceAllVoters(new)).await?;
             tracing::info!("finished an interrupted change of the voters");
         }
+        turn.first = turn.membership;
         Ok(turn)
     }
 
@@ -109,12 +112,25 @@ impl Turn<'_> {
         let last_membership_log_id = self.membership;
         let unchanged = [Precondition::LastMembershipLogId { last_membership_log_id }];
         let changed = self.raft.change_membership_if(change, true, unchanged).await;
-        let membership = Some(changed.map_err(change_error)?.log_id);
+        let membership = Some(changed.map_err(|error| self.explain(change_error(error)))?.log_id);
 
         // The checks of a further step read the metrics, which are published later.
         self.membership = membership;
         self.wait_for(|metrics| *metrics.membership_config.log_id() >= membership).await;
         Ok(())
+    }
+
+    /// A failed step is no refusal if an earlier step of this turn has changed the membership.
+    fn explain(&self, error: ChangeMembersError) -> ChangeMembersError {
+        let now = *self.raft.metrics().borrow_watched().membership_config.log_id();
+        match error {
+            ChangeMembersError::NotLeader { .. } | ChangeMembersError::Busy(_)
+                if now != self.first =>
+            {
+                ChangeMembersError::Unknown(error.to_string())
+            }
+            error => error,
+        }
     }
 
     /// Waits until the newest membership is applied here, and the metrics show it.

@@ -4,7 +4,7 @@ use super::{Invariant, Violation, check_step, ensure};
 use crate::command::Command;
 use crate::features::RECORDED_FACTS;
 use crate::reply::Reply;
-use crate::requests::{REQUESTS_MAX, RequestId};
+use crate::requests::{REQUESTS_MAX, RequestId, is_repeat};
 use crate::state::State;
 
 pub(super) fn check(state: &State) -> Result<(), Violation> {
@@ -31,8 +31,8 @@ pub(super) fn check_identified(
         });
     }
 
-    let is_too_old = after.requests.len() == REQUESTS_MAX;
-    ensure(after.reply_to(id).map_or(is_too_old, |kept| kept == reply), Invariant::S8, || {
+    let may_be_missing = after.requests.len() == REQUESTS_MAX || is_repeat(reply);
+    ensure(after.reply_to(id).map_or(may_be_missing, |kept| kept == reply), Invariant::S8, || {
         format!("the reply to request {id:?} is not kept")
     })?;
     let without_reply = State { requests: before.requests.clone(), ..after.clone() };

@@ -43,6 +43,17 @@ fn a_refused_command_can_succeed_later() {
 }
 
 #[test]
+fn a_repeated_submission_is_judged_anew() {
+    let mut state = at_level(27);
+    apply(&mut state, &command("submit j1"));
+
+    let reply = apply(&mut state, &identified(1, command("submit j1")));
+
+    assert!(matches!(reply, Reply::Submitted { duplicate: true, .. }), "{reply:?}");
+    assert_eq!(state.reply_to(RequestId::new(LogIndex(1), 7)), None);
+}
+
+#[test]
 fn the_oldest_replies_are_dropped() {
     let mut state = at_level(27);
     for since in 0..5_000 {

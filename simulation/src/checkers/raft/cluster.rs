@@ -92,6 +92,16 @@ impl Cluster {
         let mut memberships = self.memberships_from(id.index, voters);
         memberships.extend(self.after_joint(id.index));
         memberships.iter().any(|membership| self.has_quorum(membership, |disk| disk.holds(id)))
+            || self.is_on_half(id, &memberships[0])
+    }
+
+    /// Says whether half of an even number of voters has an entry. A leader that has appended a
+    /// one-step change counts by the new voters, which may be on no disk yet. That is safe, since
+    /// every majority of the old ones includes one of that half.
+    fn is_on_half(&self, id: LogId, membership: &Membership) -> bool {
+        let [voters] = &membership[..] else { return false };
+        let disks = voters.iter().filter_map(|voter| self.disks.get(voter));
+        !voters.is_empty() && 2 * disks.filter(|disk| disk.holds(id)).count() == voters.len()
     }
 
     /// Returns what follows the joint membership before an index, once that one is committed: a leader counts by the next one

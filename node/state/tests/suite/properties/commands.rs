@@ -31,7 +31,8 @@ pub(super) fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS
     let plain =
         |kind, commands: BoxedStrategy<Command>| (kind, commands.prop_map(Op::Plain).boxed());
     let on_behalf = (callers(), op()).prop_map(|(caller, op)| Op::OnBehalfOf(caller, op.into()));
-    let ids = (0..4_u64).prop_map(|it| atelier_state::requests::RequestId::new(LogIndex(0), it));
+    let ids =
+        (0..4_u64).prop_map(|it| atelier_state::requests::RequestId::new(Default::default(), it));
     let identified = (ids, op()).prop_map(|(id, op)| Op::Identified(id, op.into()));
     let endings = prop_oneof![basic("Complete").1, interruptions().prop_map(Op::Plain)];
     let external = (job(), token(), text())
