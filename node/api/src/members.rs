@@ -9,7 +9,7 @@ use crate::gateway::Common;
 use crate::messages::errors;
 use crate::replica::Replica;
 use crate::requests::Requests;
-use crate::{CATCH_UP_MAX, OPINIONS_MAX, RequestContext, convert};
+use crate::{CATCH_UP_MAX, RequestContext, convert};
 use atelier_artifacts::Artifacts;
 use atelier_ports::maintenance::Upkeep;
 use atelier_ports::members::{Change, Guards};
@@ -133,7 +133,7 @@ impl Members {
         let settled = self.settled_at(&address);
         if !settled.is_empty() {
             // This peer's own opinion would not do: without a leader it takes everybody for silent.
-            let opinions = self.replica.leader.opinions(OPINIONS_MAX).await?;
+            let opinions = self.replica.leader.opinions(self.replica.opinions_max).await?;
             let is_alive = |node: &&NodeId| opinions.get(node).is_some_and(|it| it.alive);
             if let Some(node) = settled.iter().find(is_alive) {
                 return Err(unavailable(errors::address_in_use_by_live_node(node, address), None));

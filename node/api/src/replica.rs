@@ -35,6 +35,8 @@ pub struct Replica {
     pub(crate) proposer: Proposer,
     pub(crate) leader: Leader,
     clock: Arc<dyn Clock>,
+    /// How long to wait for the leader's opinion, before answering without it.
+    pub(crate) opinions_max: Duration,
     reads: linearizable_read::Reads,
     stamps: audit_log::Stamps,
     /// The newest entry that this node has reported to a client. Later reads here wait for it.
@@ -52,6 +54,9 @@ impl Replica {
             proposer: parts.proposer.clone(),
             leader: parts.leader.clone(),
             clock: parts.clock.clone(),
+            // It takes up to three round trips, and a heartbeat's timeout allows for more than 1.5.
+            opinions_max: crate::OPINIONS_MAX
+                .max(2 * parts.examined.shared_config.heartbeat_timeout),
             reads: Default::default(),
             stamps: Default::default(),
             acknowledged: Default::default(),

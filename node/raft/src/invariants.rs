@@ -60,6 +60,17 @@ pub(super) fn brings_on(applied: Option<&LogId>, snapshot: Option<&LogId>) -> io
     }
 }
 
+/// Checks an entry of the current leader against the newest one that is known to be committed.
+///
+/// openraft takes every index up to that one for a match. So a leader that lacks committed entries
+/// would continue this log with its own, and the states would differ unnoticed.
+pub(super) fn agrees_with_committed(committed: &LogId, id: &LogId) -> io::Result<()> {
+    if id.partial_cmp(committed) == Some(id.index().cmp(&committed.index())) {
+        return Ok(());
+    }
+    broken(format!("the leader has {id}, and {committed} is committed; {ONLY_COPY}"))
+}
+
 fn rises(what: &str, last: Option<&LogId>, next: &LogId) -> io::Result<()> {
     match last {
         Some(last) if next.index() <= last.index() || next < last => {
@@ -90,6 +101,9 @@ mod tests {
         vote_rises(Some(&older), &newer).expect("a later term");
         follows(None, &id(1, 0)).expect("the first entry");
         follows(Some(&id(1, 7)), &id(2, 8)).expect("a new leader's entry");
+        for (term, index) in [(1, 3), (2, 6), (2, 7), (2, 8), (3, 8)] {
+            agrees_with_committed(&id(2, 7), &id(term, index)).expect("of one history");
+        }
         keeps_committed(Some(&id(1, 7)), 8).expect("what nobody has acknowledged");
         applied_once(Some(&id(1, 7)), &id(1, 8)).expect("the next one");
         brings_on(Some(&id(1, 7)), Some(&id(1, 7))).expect("where it is already");
@@ -103,6 +117,9 @@ mod tests {
         text(follows(Some(&id(1, 7)), &id(1, 7)));
         text(follows(Some(&id(2, 7)), &id(1, 8)));
         text(keeps_committed(Some(&id(1, 7)), 7));
+        for (term, index) in [(3, 6), (3, 7), (1, 7), (1, 8)] {
+            text(agrees_with_committed(&id(2, 7), &id(term, index)));
+        }
         let again = text(applied_once(Some(&id(1, 7)), &id(1, 5)));
         assert!(again.contains("the state is at"), "{again}");
         text(brings_on(Some(&id(1, 7)), Some(&id(1, 6))));

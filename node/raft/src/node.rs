@@ -6,6 +6,7 @@ use super::codec;
 use super::disk_identity::{self, Disks, OwnDisk};
 use super::eager_assign::AtOnce;
 use super::fast_failover::{Doubts, Succession};
+use super::invariants::ONLY_COPY;
 use super::log_storage::{LogBytes, LogStorage};
 use super::members::Changes;
 use super::network::NetworkFactory;
@@ -406,7 +407,11 @@ async fn claim(store: &Arc<dyn Store>, identity: &Identity) -> Result<(), StartE
 }
 
 fn load(store: &Arc<dyn Store>, fresh: DiskId, has_threads: bool) -> Result<Loaded, StartError> {
-    identity::check_fit(store.as_ref())?;
+    identity::check_fit(store.as_ref()).map_err(|error| match error {
+        // This directory is not damaged, and the remedy for damage would discard it.
+        LoadError::Corrupt { reason, .. } if reason.contains(ONLY_COPY) => StartError::Raft(reason),
+        error => error.into(),
+    })?;
     let disk = identity::disk(store.as_ref(), fresh)?;
 
     let (shelf, meta, state) = Shelf::open(store)?;

@@ -7,6 +7,7 @@ use super::addresses::Moves;
 use super::codec::{self, DecodeError, SnapshotHead};
 use super::disk_identity::OwnDisk;
 use super::fast_failover::Doubts;
+use super::invariants;
 use super::network::MESSAGE_BYTES_MAX;
 use super::snapshots::{Received, SnapshotData};
 use super::status::Heard;
@@ -145,7 +146,7 @@ impl raft_server::Raft for RaftService {
         let refusal = Arc::new(Mutex::new(None));
         let requests = accepted(
             request.into_inner(),
-            (self.cluster.clone(), self.disk.clone()),
+            (self.cluster.clone(), self.disk.clone(), self.raft.clone()),
             refusal.clone(),
         );
 
@@ -173,6 +174,7 @@ impl raft_server::Raft for RaftService {
 
         let lacks_quorum = request.lacks_quorum;
         let request = codec::append_request_from_proto(request).map_err(invalid)?;
+        check_history(&self.raft, &self.disk, &request)?;
         let committed = request.leader_commit.map_or(0, |id| id.index());
         let result = self.raft.append_entries(request).await.map_err(stopped)?;
 
@@ -256,13 +258,15 @@ impl raft_server::Raft for RaftService {
 /// Yields requests until one is misdirected or undecodable, and stores that error in `refusal`.
 fn accepted(
     requests: Streaming<pb::AppendRequest>,
-    (cluster, disk): (String, OwnDisk),
+    (cluster, disk, raft): (String, OwnDisk, Raft),
     refusal: Arc<Mutex<Option<Status>>>,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
     let check = move |request: pb::AppendRequest| {
         check_cluster(&cluster, &request.cluster)?;
         check_node(disk.node, request.to)?;
-        codec::append_request_from_proto(request).map_err(|error| unreadable(&disk, error))
+        let request =
+            codec::append_request_from_proto(request).map_err(|it| unreadable(&disk, it))?;
+        check_history(&raft, &disk, &request).map(|()| request)
     };
 
     requests.map(move |request| request.and_then(&check)).scan((), move |(), request| {
@@ -271,6 +275,27 @@ fn accepted(
             *refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(status);
         });
         std::future::ready(request.ok())
+    })
+}
+
+/// Retires the directory if the current leader's log contradicts what is committed here.
+fn check_history(
+    raft: &Raft,
+    disk: &OwnDisk,
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> Result<(), Status> {
+    let (vote, committed) = {
+        let metrics = raft.metrics();
+        let metrics = metrics.borrow_watched();
+        (metrics.vote, metrics.local_committed)
+    };
+    // A deposed leader may have other entries, and openraft rejects it.
+    let Some(committed) = committed.filter(|_| request.vote >= vote) else { return Ok(()) };
+
+    let mut ids = request.prev_log_id.iter().chain(request.entries.iter().map(|it| &it.log_id));
+    ids.try_for_each(|id| invariants::agrees_with_committed(&committed, id)).map_err(|error| {
+        disk.retire(error.to_string());
+        stopped(error)
     })
 }
 

@@ -115,3 +115,17 @@ async fn a_clone_retires_and_doctor_names_it() {
     let (_, log) = cluster.start_until_it_ends(4);
     assert!(log.contains("with a copy of this data directory"), "{log}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_does_not_count_a_voter_that_has_stopped() {
+    let mut cluster = Cluster::start(Setup { engine: false, ..Setup::default() });
+    let follower = 2 + u64::from(cluster.leader().await == 2);
+    cluster.kill(follower);
+    fs::remove_dir_all(cluster.data_of(follower)).unwrap();
+    cluster.start_one(follower);
+    cluster.unready(follower, "emptied or replaced").await;
+
+    let status = output_of(&cluster, 1, "status");
+
+    assert!(status.contains("2 of 3 voters alive, quorum 2, 0 more may fail"), "{status}");
+}

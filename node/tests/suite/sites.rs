@@ -157,7 +157,11 @@ async fn at_a_round_trip_of_400_ms_the_cluster_names_timers_that_work() {
         fs::write(cluster.config(id), config.to_string()).unwrap();
     }
     cluster.start_all();
+    let restarted = Instant::now();
     cluster.client_of(1).submit_request(&picture("a cat", 1, 1)).await.unwrap();
+    while !cluster.client_of(2).members().await.unwrap().iter().all(|member| member.alive) {
+        assert!(restarted.elapsed() < PATIENCE, "a follower never gets the leader's opinion");
+    }
 }
 
 /// Forwards connections to a local port, delaying each direction, and returns its URL.

@@ -93,7 +93,7 @@ pub(crate) fn view(survey: &Survey) -> StatusView {
         cluster: newest(survey).map(|one| one.cluster.clone()).filter(|name| !name.is_empty()),
         features: newest(survey).map(|one| one.features),
         paused: newest(survey).map(|one| one.paused),
-        voters: VotersView::new(Voters::of(&to_wire(&survey.members))),
+        voters: VotersView::new(voters(survey)),
         warnings: zone_warning(&survey.members)
             .into_iter()
             .chain(unformed(survey).map(|it| atelier_health::Message::join(&it.found())))
@@ -103,6 +103,15 @@ pub(crate) fn view(survey: &Survey) -> StatusView {
         regions: None,
         pools: Vec::new(),
     }
+}
+
+/// Counts the voters. One that responds but has stopped, as on a full disk, helps no quorum.
+fn voters(survey: &Survey) -> Voters {
+    let mut members = to_wire(&survey.members);
+    for member in &mut members {
+        member.alive &= survey.of(member.node).is_none_or(|status| !status.stopped);
+    }
+    Voters::of(&members)
 }
 
 /// Warns if the nodes name different clusters, as when a lost voter returns after a recovery.

@@ -3,7 +3,7 @@
 use super::Members;
 use crate::error::{behind_for_clients, unavailable};
 use crate::messages::errors;
-use crate::{CATCH_UP_MAX, OPINIONS_MAX, RequestContext, convert};
+use crate::{CATCH_UP_MAX, RequestContext, convert};
 use atelier_ports::RaftStatus;
 use atelier_ports::members::{Change, Guards};
 use atelier_proto::client::v1 as wire;
@@ -109,7 +109,7 @@ impl Members {
     /// if that member is alive at another address.
     pub async fn take_place_of_lost(&self, member: NodeId) -> Result<bool, Status> {
         let RaftStatus { node, addresses, .. } = self.replica.raft_status();
-        let opinions = self.replica.leader.opinions(OPINIONS_MAX).await?;
+        let opinions = self.replica.leader.opinions(self.replica.opinions_max).await?;
         let is_alive = opinions.get(&member).is_some_and(|it| it.alive);
         if is_alive && addresses.get(&member) != addresses.get(&node) {
             return Ok(false);

@@ -7,7 +7,7 @@ use super::Replica;
 use crate::context::DEADLINE_DEFAULT;
 use crate::error::unavailable;
 use crate::messages::errors;
-use crate::{CATCH_UP_MAX, OPINIONS_MAX, RequestContext};
+use crate::{CATCH_UP_MAX, RequestContext};
 use atelier_state::LogIndex;
 use atelier_state::mutants::{self, Mutant};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -101,7 +101,7 @@ impl Replica {
 
     /// Catches up with the leader if it responds quickly, and else with this node's own writes.
     pub(crate) async fn catch_up_briefly(&self) {
-        match self.leader.last_index(OPINIONS_MAX).await {
+        match self.leader.last_index(self.opinions_max).await {
             Ok(index) => self.catch_up(index).await,
             Err(_) => self.catch_up_with_own_writes().await,
         }

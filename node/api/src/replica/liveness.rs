@@ -1,7 +1,6 @@
 //! Asks the leader which members are alive.
 
 use super::Replica;
-use crate::OPINIONS_MAX;
 use crate::convert::MemberLiveness;
 use crate::members::Roster;
 use atelier_state::NodeId;
@@ -30,6 +29,6 @@ impl Replica {
                 },
             )])
         };
-        self.leader.opinions_of(roster, OPINIONS_MAX).await.unwrap_or_else(|_| own())
+        self.leader.opinions_of(roster, self.opinions_max).await.unwrap_or_else(|_| own())
     }
 }

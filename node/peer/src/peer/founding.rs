@@ -18,8 +18,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
-use tonic::{Code, Status};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::Status;
 
 /// How long the configured learners have to respond at a first start. They cannot if they wait to join.
 const LEARNERS_WAIT: Duration = Duration::from_secs(5);
@@ -154,7 +154,8 @@ impl Founder {
 fn refusal(config: &Config, learner: u64) -> String {
     format!(
         "the data directory of node {} is empty, but node {learner} has the data of cluster `{}`, \
-         so this node founds no second one; restore its old directory, or add it again: {REJOIN}. \
+         so this node founds no second one; restore its old directory, or empty it again and add \
+         the node anew: {REJOIN}. \
          If no majority of the voters is left, first stop node {learner}, run `atelier cluster \
          recover --config /etc/atelier/peer.toml` on its machine, and start it",
         config.node, config.cluster
@@ -175,12 +176,17 @@ impl Door for WatchedDoor {
         address: &'a str,
     ) -> BoxFuture<'a, Result<NodeId, Status>> {
         Box::pin(async move {
-            let admitted = self.door.let_in(token, address).await;
-            let lacks_leader = admitted.as_ref().is_err_and(|it| it.code() == Code::Unavailable);
-            if lacks_leader && self.raft.diagnosis().founding_delay.is_some() {
-                self.joiners.send_if_modified(|joiners| joiners.insert(address.to_owned()));
+            let mut admitting = self.door.let_in(token, address);
+            if self.raft.diagnosis().founding_delay.is_none() {
+                return admitting.await;
             }
-            admitted
+
+            // A wrong token is refused at once, and a valid request waits for a leader.
+            if let Ok(refused) = timeout(ASK_AGAIN, &mut admitting).await {
+                return refused;
+            }
+            self.joiners.send_if_modified(|joiners| joiners.insert(address.to_owned()));
+            admitting.await
         })
     }
 }

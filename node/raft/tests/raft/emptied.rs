@@ -157,6 +157,40 @@ async fn an_older_copy_of_a_directory_is_found_out_for_good() {
     cluster.agree(last.log_index).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_whose_committed_entries_the_others_have_lost_stops_as_the_only_copy() {
+    let mut cluster = Cluster::three(calm).await;
+    cluster.agree(cluster.propose(vec![submit(1)]).await.log_index).await;
+    let copy = tempfile::tempdir().expect("a directory");
+    cluster.stop(2).await;
+    copy_files(&cluster.path(2), copy.path());
+    cluster.start(2).await;
+    cluster.stop(3).await;
+    let lost = cluster.propose(vec![submit(2)]).await;
+    view_at(cluster.node(1), lost.log_index).await;
+    // A node saves its commit index with its next entry.
+    view_at(cluster.node(1), cluster.propose(vec![submit(20)]).await.log_index).await;
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+
+    std::fs::remove_dir_all(cluster.path(2)).expect("remove");
+    copy_files(copy.path(), &cluster.path(2));
+    cluster.start(2).await;
+    cluster.start(3).await;
+    for job in 3..20 {
+        cluster.propose(vec![submit(job)]).await;
+    }
+    cluster.start(1).await;
+
+    let status = status_when(cluster.node(1), |status| status.stopped.is_some()).await;
+    assert!(status.stopped.is_some_and(|reason| reason.contains("the only copy")));
+    cluster.stop(1).await;
+    let options = RaftOptions::new(NodeId(1), "test", cluster.address(1));
+    let refusal =
+        start_node(options, &cluster.path(1)).await.err().expect("it is refused").to_string();
+    assert!(refusal.contains("the only copy") && !refusal.contains("--fresh"), "{refusal}");
+}
+
 fn copy_files(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("create");
     for entry in std::fs::read_dir(from).expect("list") {
