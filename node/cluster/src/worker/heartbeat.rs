@@ -7,6 +7,7 @@
 use super::{Signs, SupervisorParts, SupervisorSettings};
 use crate::liveness::{Beat, EngineWarnings};
 use crate::peer_service::vitals_to_wire;
+use atelier_engine::port::{CpuFallback, SelfTestWarning};
 use atelier_ports::Purpose;
 use atelier_proto::peer::v1::{BeatRequest, RelayedHeartbeat, RunningLease};
 use atelier_state::{LogIndex, NodeId};
@@ -46,6 +47,7 @@ pub(super) async fn run(
         }
         led = leads;
         let said = signs.borrow().clone();
+        let reported = engine_warnings(&parts);
         let is_new = leader.is_some() && informed != Some((leader, term));
         let workers = parts.liveness.take_relayed(parts.clock.now(), is_new);
         let outcome = tokio::select! {
@@ -75,12 +77,20 @@ pub(super) async fn run(
         tokio::select! {
             biased;
             () = end.cancelled() => return,
-            // A new leader hears of everybody at once.
-            Ok(_) = status.wait_for(|it| (it.leader, it.is_leader) != (leader, leads)) => {}
+            // A new leader hears of everybody at once. An engine that has loaded a model is
+            // registered through the log, and its warnings must not arrive later than that.
+            Ok(_) = status.wait_for(|it| {
+                (it.leader, it.is_leader) != (leader, leads) || engine_warnings(&parts) != reported
+            }) => {}
             () = parts.clock.sleep(settings.lease / 8) => {}
             () = urgent => {}
         }
     }
+}
+
+fn engine_warnings(parts: &SupervisorParts) -> (Option<CpuFallback>, Option<SelfTestWarning>) {
+    let Some(engine) = &parts.engine else { return (None, None) };
+    (engine.cpu_fallback(), engine.self_test_warning())
 }
 
 async fn beat(
@@ -97,8 +107,7 @@ async fn beat(
     };
     let Signs { incarnation, running } = signs;
     let vitals = parts.engine.as_ref().map(|engine| engine.vitals()).unwrap_or_default();
-    let cpu_fallback = parts.engine.as_ref().and_then(|engine| engine.cpu_fallback());
-    let self_test_warning = parts.engine.as_ref().and_then(|engine| engine.self_test_warning());
+    let (cpu_fallback, self_test_warning) = engine_warnings(parts);
     let Some(address) = leader else {
         let (node, wall_ms) = (settings.node, parts.clock.own_wall_ms());
         let features = parts.liveness.own_features();
