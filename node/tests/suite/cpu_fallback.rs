@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::cards::nvml;
 use crate::pool_worker::Worker;
 use crate::support::models::{json_of, text_of};
-use crate::support::{Cluster, Setup, command_line, free_ports, picture, risen, today};
+use crate::support::{Cluster, Setup, command_line, picture, risen, today};
 
 /// No real driver has this GPU, so a build with CUDA falls back too.
 const GPU: &str = "GPU-00000000";
@@ -108,7 +108,7 @@ async fn an_ephemeral_worker_is_reported() {
 fn the_demo_gives_the_engines_remedy() {
     let libraries = nvml();
     let directory = tempfile::tempdir().unwrap();
-    let port = free_ports(1)[0].min(65_000).to_string();
+    let port = crate::demo::base_port();
 
     let mut command = Command::new(command_line());
     command.args(["demo", "--peers", "1", "--steps", "1", "--base-port", &port]);

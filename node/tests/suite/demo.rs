@@ -5,8 +5,19 @@ use std::process::{Command, Output, Stdio};
 
 use crate::support::{Setup, command_line, free_ports};
 
+/// Reserves all ports that a demo of three nodes may use, and returns the first.
+pub(crate) fn base_port() -> String {
+    const PORTS: u16 = 30;
+    loop {
+        let ports = free_ports(PORTS.into());
+        if ports.last() == Some(&(ports[0] + PORTS - 1)) {
+            return ports[0].to_string();
+        }
+    }
+}
+
 fn demo(directory: &Path, model: &Path, flags: &[&str]) -> Output {
-    let port = free_ports(1)[0].min(65_000).to_string();
+    let port = base_port();
     let mut command = Command::new(command_line());
     command.args(["demo", "--base-port", &port, "--prompt", "a cat", "--timeout", "120s"]);
     command.arg("--directory").arg(directory).arg("--model").arg(model).args(flags);

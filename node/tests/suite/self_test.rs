@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use crate::cpu_fallback::{job_warnings, printed};
 use crate::pool_worker::Worker;
 use crate::support::models::{TRANSFORMER, copy_toy, find, json_of, text_of};
-use crate::support::{Cluster, Setup, command_line, free_ports, risen, today};
+use crate::support::{Cluster, Setup, command_line, risen, today};
 
 const HEADLINE: &str = "warning: workers that may generate wrong images or noise: 1;";
 const CAUSE: &str = "the transformer's file is";
@@ -92,7 +92,7 @@ async fn an_ephemeral_worker_is_reported() {
 #[test]
 fn the_demo_gives_the_likely_cause() {
     let folder = tempfile::tempdir().unwrap();
-    let port = free_ports(1)[0].min(65_000).to_string();
+    let port = crate::demo::base_port();
 
     let mut command = Command::new(command_line());
     command.args(["demo", "--peers", "1", "--steps", "1", "--base-port", &port]);

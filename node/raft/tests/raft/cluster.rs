@@ -47,7 +47,10 @@ async fn three_nodes_elect_and_agree() {
 async fn a_follower_names_the_leader() {
     let cluster = Cluster::three(calm).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    status_when(cluster.node(follower), |status| status.leader == Some(NodeId(leader))).await;
+    // A heartbeat can arrive before the entry that has the leader's address.
+    let id = NodeId(leader);
+    status_when(cluster.node(follower), |it| it.leader == Some(id) && it.voters.contains(&id))
+        .await;
 
     let error = cluster.node(follower).propose(vec![submit(1)]).await.expect_err("it follows");
     let expected = Some((NodeId(leader), cluster.address(leader)));
