@@ -33,10 +33,12 @@ export const findings: Record<string, string> = {
   fix_raft_stopped: "请按消息中的办法处理；若未说明，请修复磁盘并重启该节点",
   check_membership: "成员",
   joint_configuration: "投票成员从 {old} 到 {new} 的变更尚未完成，因此每次写入都需要两组各自的多数",
-  fix_joint_configuration: "请在两组中都启动足够的投票成员，领导者随后会完成变更；0.4 或更早版本的领导者须先升级",
+  fix_joint_configuration:
+    "请在两组中都启动足够的投票成员，领导者随后会完成变更；0.4 或更早版本的领导者须先升级",
   check_clone: "克隆",
   clone_started: "本节点数据目录的一个副本曾在 {place} 启动",
-  fix_clone: "该副本已停用，请删除它的数据目录。切勿启动节点机器的克隆或快照：这可能丢失已确认的任务",
+  fix_clone:
+    "该副本已停用，请删除它的数据目录。切勿启动节点机器的克隆或快照：这可能丢失已确认的任务",
   founding_delayed: "数据目录为空，本节点暂不创建新集群（{reason}）",
   fix_founding_delayed: "请启动这些节点，或恢复本节点的数据目录",
 
