@@ -94,9 +94,9 @@ impl Founder {
         let mut empty = BTreeSet::new();
         loop {
             // Read in each round, because the operator may delete it.
-            let recorded = match &self.record {
-                Some(record) => record.read().await,
-                None => BTreeSet::new(),
+            let Some(recorded) = self.read_record().await else {
+                sleep(ASK_AGAIN).await;
+                continue;
             };
             // `initialize` waits for the initial voters itself.
             let is_other =
@@ -126,6 +126,22 @@ impl Founder {
         }
     }
 
+    /// Returns the recorded members, or `None` after reporting why they cannot be read.
+    async fn read_record(&self) -> Option<BTreeSet<String>> {
+        let Some(record) = &self.record else { return Some(BTreeSet::new()) };
+        let error = match record.read().await {
+            Ok(recorded) => return Some(recorded),
+            Err(error) => error,
+        };
+
+        self.set_delay(format!(
+            "the data directory is empty, and the record of this node's former members, {}, cannot \
+             be read ({error}); it founds no new cluster until that file is readable or deleted",
+            record.path().await.display()
+        ));
+        None
+    }
+
     /// Returns `None` without a response, and otherwise the node's id if it has a log of this cluster.
     async fn ask(&self, address: &String) -> Option<Option<u64>> {
         let Config { cluster, node, .. } = &self.config;
@@ -144,6 +160,10 @@ impl Founder {
             Vec::from_iter(awaited.iter().map(|address| address.as_str())).join(", "),
             record.path().await.display()
         );
+        self.set_delay(reason);
+    }
+
+    fn set_delay(&self, reason: String) {
         if self.raft.diagnosis().founding_delay.as_ref() != Some(&reason) {
             tracing::warn!("{reason}");
             self.raft.set_founding_delay(Some(reason));

@@ -36,16 +36,20 @@ impl Record {
     }
 
     /// Returns the recorded addresses; none if the file is missing, or is of another cluster.
-    pub(super) async fn read(&self) -> BTreeSet<String> {
+    ///
+    /// # Errors
+    /// If the file exists but cannot be read: it may name members that hold the cluster's data.
+    pub(super) async fn read(&self) -> io::Result<BTreeSet<String>> {
         let path = self.path().await;
-        let text = tasks::blocking(move || atelier_files::text::read(&path)).await;
-        let text = text.ok().and_then(Result::ok).unwrap_or_default();
+        let read = move || path.exists().then(|| atelier_files::text::read(&path)).transpose();
+        let text = tasks::blocking(read).await.map_err(|it| io::Error::other(it.to_string()))?;
+        let text = text.map_err(io::Error::other)?.unwrap_or_default();
 
         let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
         if lines.next() != Some(&self.cluster) {
-            return BTreeSet::new();
+            return Ok(BTreeSet::new());
         }
-        lines.map(str::to_owned).collect()
+        Ok(lines.map(str::to_owned).collect())
     }
 
     /// Returns the first place that has the file.
@@ -99,5 +103,23 @@ impl Record {
         }
         drop(std::fs::remove_file(beside));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unreadable_record_is_not_a_missing_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("data");
+        let places = ["system", "beside"].map(|name| directory.path().join(name));
+        let record = Record { cluster: "studio".to_owned(), data, places };
+        assert!(record.read().await.unwrap().is_empty());
+
+        std::fs::create_dir(&record.places[1]).unwrap();
+
+        assert!(record.read().await.is_err());
     }
 }
