@@ -9,7 +9,7 @@ use crate::reply::{LogIndex, Refusal, Reply};
 use crate::state::State;
 
 /// The replies that are kept. Filled by every proposer; at the limit the oldest is dropped, and a
-/// late copy of its command is judged like a new one.
+/// late copy of its command is applied like a new one.
 pub(crate) const REQUESTS_MAX: usize = 4_096;
 
 /// Identifies one command through all its copies. Ids are ordered by their age.
@@ -30,7 +30,7 @@ impl RequestId {
 }
 
 /// Whether a submission was recognised by its own id or key. Its reply may name the index of its
-/// entry, so each copy is judged anew.
+/// entry, so each copy is applied again.
 pub(crate) fn is_repeat(reply: &Reply) -> bool {
     matches!(reply, Reply::Submitted { duplicate: true, .. })
 }

@@ -19,7 +19,7 @@ fn identified(since: u64, command: Command) -> Command {
 }
 
 #[test]
-fn a_copy_gets_the_first_reply_and_another_request_is_judged_anew() {
+fn a_copy_gets_the_first_reply_and_another_request_is_applied() {
     let mut state = at_level(27);
     apply(&mut state, &command("submit j1"));
     let cancel = |since| identified(since, command("cancel j1"));
@@ -43,7 +43,7 @@ fn a_refused_command_can_succeed_later() {
 }
 
 #[test]
-fn a_repeated_submission_is_judged_anew() {
+fn a_repeated_submission_is_applied_again() {
     let mut state = at_level(27);
     apply(&mut state, &command("submit j1"));
 
