@@ -112,13 +112,13 @@ mod tests {
 
     #[tokio::test]
     async fn an_unreadable_record_is_not_a_missing_one() {
-        let directory = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().expect("a directory");
         let data = directory.path().join("data");
         let places = ["system", "beside"].map(|name| directory.path().join(name));
         let record = Record { cluster: "studio".to_owned(), data, places };
-        assert!(record.read().await.unwrap().is_empty());
+        assert!(record.read().await.expect("it is missing").is_empty());
 
-        std::fs::create_dir(&record.places[1]).unwrap();
+        std::fs::create_dir(&record.places[1]).expect("it is new");
 
         assert!(record.read().await.is_err());
     }
