@@ -69,7 +69,7 @@ pub struct Archiver {
     schedule: Mutex<Schedule>,
     /// Held from the choice of jobs to the end of their uploads.
     uploading: tokio::sync::Mutex<()>,
-    /// The erasures in progress that this node has swept for, each with the entry that began it.
+    /// The erasures in progress that this node has swept for, each with its `changed` at that time.
     erased: Mutex<BTreeMap<Scope, LogIndex>>,
     old: OldIndex,
     /// The cluster's name with its lineage.

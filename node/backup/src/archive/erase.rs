@@ -2,20 +2,28 @@
 //!
 //! A job's index objects go before its files, because `job.json` says which they are. So a sweep can
 //! be interrupted, and several nodes can make it at once.
+//!
+//! An upload can outlast its `job.json`:
+//!
+//! 1. Node A writes `job.json`, and is paused.
+//! 2. Node B sweeps, and deletes it.
+//! 3. Node A writes some of the index objects, and may crash.
+//!
+//! So every sweep ends by listing the parts of the index in which such objects can be.
 
 use super::layout::Layout;
 use super::{Archiver, Failure, IDLE, document};
 use atelier_artifacts::{digest_of, image_index};
 use atelier_state::erasure::{Erasure, ErasureStep, STEP_FILES_MAX, Scope};
 use atelier_state::mutants::FeatureBug;
-use atelier_state::{Command, LogIndex, State};
+use atelier_state::{Command, JobId, LogIndex, State};
 use futures_util::future::try_join_all;
 use std::convert::Infallible;
 use std::time::Duration;
 
 /// Objects that are listed, and then deleted concurrently.
 const PAGE_NAMES: usize = 32;
-/// The same for the whole index, of which most names stay.
+/// The same for the index, of which most names stay.
 const INDEX_PAGE_NAMES: usize = 1_000;
 /// The wait after a failure.
 const RETRY: Duration = Duration::from_secs(5);
@@ -23,7 +31,10 @@ const RETRY: Duration = Duration::from_secs(5);
 impl Archiver {
     /// Whether this node has deleted what an erasure covers, and uploads none of it any more.
     pub fn has_erased(&self, scope: &Scope, begun: LogIndex) -> bool {
-        self.erased.lock().get(scope) == Some(&begun)
+        // A change may list more files, whose index objects the last sweep could not find.
+        let state = self.state();
+        let erasure = state.cluster().erasures.get(scope).filter(|it| it.begun == begun);
+        erasure.is_some_and(|it| self.erased.lock().get(scope) == Some(&it.changed))
     }
 
     pub(super) async fn erase_forever(&self) -> Infallible {
@@ -50,7 +61,7 @@ impl Archiver {
 
             let layout = Layout::new(&state, &self.cluster);
             match (Sweep { archiver: self, state: &state, layout, scope, erasure }).run().await {
-                Ok(()) => drop(self.erased.lock().insert(scope.clone(), erasure.begun)),
+                Ok(()) => drop(self.erased.lock().insert(scope.clone(), erasure.changed)),
                 Err(error) => {
                     tracing::warn!(%scope, %error, "cannot erase kept results; will retry");
                     has_succeeded = false;
@@ -75,8 +86,9 @@ impl Sweep<'_> {
             return Ok(());
         }
         self.delete_results().await?;
-        if self.has_index_objects().await? {
-            self.search_whole_index().await?;
+        match self.scope.job {
+            Some(job) if !self.is_in_tenant_index(job).await? => self.search_index_of(job).await?,
+            _ => self.search(&self.layout.index(), "").await?,
         }
         Ok(self.archiver.old.erase(self.state, self.scope).await?)
     }
@@ -131,23 +143,35 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    /// Whether the index has a job whose `job.json` was damaged, or deleted by hand.
-    async fn has_index_objects(&self) -> Result<bool, Failure> {
-        let tenant = Some(&*self.scope.tenant);
-        let directory = match self.scope.job {
-            Some(job) => self.layout.job(job, tenant),
-            None => self.layout.jobs(tenant),
-        };
+    /// Whether the job is still listed. Its `job.json` may then have been damaged or deleted by hand,
+    /// so that its files are unknown.
+    async fn is_in_tenant_index(&self, job: JobId) -> Result<bool, Failure> {
+        let directory = self.layout.job(job, Some(&self.scope.tenant));
         let left = self.archiver.parts.blobs.list(&directory).await?;
         Ok(left.iter().any(|object| self.covers(&object.name)))
     }
 
-    /// The tenants' part of the index sorts last, so an interrupted search is made again.
-    async fn search_whole_index(&self) -> Result<(), Failure> {
-        let (blobs, index) = (&self.archiver.parts.blobs, self.layout.index());
-        let mut after = String::new();
+    /// Deletes a job's other index objects, which the erasure's list of files locates.
+    async fn search_index_of(&self, job: JobId) -> Result<(), Failure> {
+        self.search(&self.layout.job(job, None), "").await?;
+        for file in &self.erasure.files {
+            let directory = image_index(self.state, *file, Some(&self.scope.tenant));
+            self.search(&directory, &job.to_string()).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the covered index objects whose names in a directory begin with `start`.
+    ///
+    /// The tenants' part of the index sorts last, so an interrupted search of all is made again.
+    async fn search(&self, directory: &str, start: &str) -> Result<(), Failure> {
+        let blobs = &self.archiver.parts.blobs;
+        let prefix = format!("{directory}/{start}");
+
+        let mut after = prefix.clone();
         loop {
-            let mut names = blobs.list_page(&index, &after, INDEX_PAGE_NAMES).await?;
+            let mut names = blobs.list_page(directory, &after, INDEX_PAGE_NAMES).await?;
+            names.retain(|name| name.starts_with(&prefix));
             for name in names.iter().filter(|name| self.covers(name)) {
                 blobs.delete(name).await?;
             }

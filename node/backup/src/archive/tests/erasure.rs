@@ -17,6 +17,20 @@ impl World {
         scope
     }
 
+    /// Returns the archiver of another node, or of this one after a restart.
+    fn another_archiver(&self) -> Archiver {
+        let ArchiverParts { blobs, artifacts, status, view, clock, propose } = &self.archiver.parts;
+        let parts = ArchiverParts {
+            blobs: blobs.clone(),
+            artifacts: artifacts.clone(),
+            status: status.clone(),
+            view: view.clone(),
+            clock: clock.clone(),
+            propose: propose.clone(),
+        };
+        Archiver::new(parts).of_cluster(self.archiver.cluster.clone())
+    }
+
     async fn names(&self) -> Vec<String> {
         self.bucket.list("").await.expect("it responds").into_iter().map(|it| it.name).collect()
     }
@@ -118,4 +132,52 @@ async fn a_result_that_names_no_cluster_goes_only_from_an_unshared_bucket_or_by_
         let is_stored = world.names().await.contains(&record);
         assert_eq!((is_stored, is_complete), (stays, !stays), "{neighbour}, {job:?}");
     }
+}
+
+/// A node is paused after some of an upload's five objects, and another node erases the job. The
+/// first then writes some more, restarts, and sweeps.
+#[tokio::test(start_paused = true)]
+async fn an_upload_that_continues_after_the_sweep_of_another_node_leaves_no_object() {
+    let cuts = (0..5).flat_map(|early| (1..=5 - early).map(move |late| (early, late)));
+    for ((early, late), job) in cuts.flat_map(|cut| [(cut, None), (cut, Some(1))]) {
+        let world = world();
+        let image = world.store("image").await;
+        world.complete(1, "shop", image, None);
+        let kept = world.archiver.state().job(JobId(1)).cloned().expect("it is complete");
+
+        let mut upload = std::pin::pin!(world.archiver.write(&kept, false));
+        while world.names().await.len() < early {
+            assert!((&mut upload).now_or_never().is_none());
+            tokio::task::yield_now().await;
+        }
+        let scope = world.begin_erasure("shop", job, 0);
+        world.log.apply(&[Command::erase(&scope, ErasureStep::AddFiles(vec![image]))]);
+        world.log.apply(&[Command::Delete(vec![(kept.id(), kept.accepted)])]);
+        assert!(world.another_archiver().erase_due().await);
+
+        world.bucket.writes_left.store(late as i64, Relaxed);
+        assert_eq!(upload.await.is_ok(), early + late == 5);
+        assert_eq!(world.names().await.len(), late);
+        world.bucket.writes_left.store(i64::MAX, Relaxed);
+
+        assert!(world.another_archiver().erase_due().await);
+        assert_eq!(world.names().await, [""; 0], "{early} early, {late} late, job {job:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_sweeps_again_when_it_learns_more_files_of_the_job() {
+    let world = world();
+    let image = world.keep(1, "shop", "image").await;
+    for name in world.names().await.iter().filter(|name| !name.contains("/images/")) {
+        world.bucket.delete(name).await.expect("it responds");
+    }
+    let scope = world.begin_erasure("shop", Some(1), 0);
+    let begun = world.archiver.state().cluster().erasures[&scope].begun;
+    assert!(world.archiver.erase_due().await && world.archiver.has_erased(&scope, begun));
+
+    world.log.apply(&[Command::erase(&scope, ErasureStep::AddFiles(vec![image]))]);
+    assert!(!world.archiver.has_erased(&scope, begun));
+    assert!(world.archiver.erase_due().await && world.archiver.has_erased(&scope, begun));
+    assert_eq!(world.names().await, [""; 0]);
 }
