@@ -120,18 +120,23 @@ async fn a_dead_leader_is_replaced_and_catches_up_later() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_process_has_ended_is_succeeded_before_its_lease_is_over() {
+async fn an_election_begins_before_the_lease_of_an_exited_leader_is_over() {
     let leased_for_long = |options: &mut RaftOptions| {
         let lease_ms = 2 * PATIENCE.as_millis() as u64;
         (options.election_ms_min, options.election_ms_max) = (lease_ms / 2, lease_ms);
     };
     let mut cluster = Cluster::three(leased_for_long).await;
-    cluster.propose(vec![submit(1)]).await;
+    // A follower can only probe the leader once its log has the members' addresses.
+    let first = cluster.propose(vec![submit(1)]).await;
+    cluster.agree(first.log_index).await;
     let dead = cluster.leader().await;
+    let term = cluster.node(dead).status().borrow().term;
 
+    // On a busy machine two candidates can collide, and the next election then follows the timers.
     cluster.kill(dead);
-    let last = cluster.propose(vec![submit(2)]).await;
-    cluster.agree(last.log_index).await;
+    for peer in cluster.peers.values() {
+        status_when(&peer.node, |status| status.term > term).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
