@@ -19,7 +19,7 @@
 
 use super::codec::DecodeError;
 use super::network::MESSAGE_BYTES_MAX;
-use atelier_ports::store::COME_BACK;
+use atelier_ports::store::{COME_BACK, StoreError};
 use atelier_ports::tasks;
 use atelier_ports::{Dial, Line, Purpose, Store, Tree};
 use atelier_proto::peer::v1 as pb;
@@ -131,7 +131,7 @@ impl OwnDisk {
         self.unfit.get_or_init(|| reason);
     }
 
-    /// Retires this node because its log lacks an entry that it has acknowledged.
+    /// Stops this node for good because its log lacks an entry that it has acknowledged.
     pub(super) fn went_back(&self, acknowledged: u64, last: u64) {
         let node = self.node;
         let reason = format!(
@@ -139,11 +139,15 @@ impl OwnDisk {
              or holds a different entry: an older copy of its directory was restored, or its disk \
              lost acknowledged writes; {COME_BACK}"
         );
-        self.retire(reason);
+        self.stop_and_mark(reason, identity::give_up);
     }
 
-    /// Stops this node, and marks its directory so that it does not start again.
+    /// Stops this node, and marks its undamaged directory so that it does not start again.
     pub(super) fn retire(&self, reason: String) {
+        self.stop_and_mark(reason, identity::retire);
+    }
+
+    fn stop_and_mark(&self, reason: String, mark: fn(&dyn Store, &str) -> Result<(), StoreError>) {
         // Subscribe before the reason is visible, since that can start a shutdown.
         let marking = self.marking.subscribe();
         if self.unfit.set(reason.clone()).is_err() {
@@ -153,7 +157,7 @@ impl OwnDisk {
         let store = self.store.clone();
         tasks::spawn(async move {
             let place = store.clone();
-            let noted = tasks::blocking(move || identity::give_up(place.as_ref(), &reason)).await;
+            let noted = tasks::blocking(move || mark(place.as_ref(), &reason)).await;
             let is_marked = matches!(noted, Ok(Ok(()))) && store.settled(Tree::Log).await.is_ok();
             drop(marking);
             if !is_marked {

@@ -12,7 +12,7 @@ use std::io;
 pub const BROKEN: &str = "an invariant of Raft is broken";
 
 /// The end of the stop reason if the cluster has lost entries that this node knows are committed.
-pub(super) const ONLY_COPY: &str = "the other voters have lost committed entries, probably because \
+const ONLY_COPY: &str = "the other voters have lost committed entries, probably because \
     one was restored from a snapshot or cloned. This data directory may hold the only copy of \
     acknowledged jobs, so do not delete it. To keep them, stop all nodes and run `atelier cluster \
     recover` here; to give them up, replace this node";

@@ -8,6 +8,7 @@
 //! before it returns, and the writer keeps the order. So a vote never overtakes an append.
 
 use super::codec::{self, DecodeError};
+use super::disk_identity::OwnDisk;
 use super::invariants;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use atelier_ports::{Store, Tree};
@@ -39,6 +40,8 @@ pub(super) struct LogStorage {
     bytes: LogBytes,
     /// The last entry that this process has purged from the disk. It is locked while a purge is queued.
     disk_purged: Arc<tokio::sync::Mutex<Option<LogId>>>,
+    /// Is retired if a leader would remove committed entries. `None` unless Raft runs on this log.
+    own_disk: Option<OwnDisk>,
 }
 
 /// Bytes of the entries in memory, as others may watch them.
@@ -88,7 +91,12 @@ impl LogStorage {
             writer,
             bytes,
             disk_purged: Arc::default(),
+            own_disk: None,
         }
+    }
+
+    pub(super) fn with_disk(self, disk: OwnDisk) -> LogStorage {
+        LogStorage { own_disk: Some(disk), ..self }
     }
 
     /// Purges the entries up to an index from the disk alone. A durable snapshot must cover them.
@@ -356,7 +364,10 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         let first = last.map_or(0, |last| last.index() + 1);
         let end = {
             let mut memory = self.memory();
-            invariants::keeps_committed(memory.committed.as_ref(), first)?;
+            if let Err(error) = invariants::keeps_committed(memory.committed.as_ref(), first) {
+                self.own_disk.iter().for_each(|disk| disk.retire(error.to_string()));
+                return Err(error);
+            }
             let dropped = memory.entries.split_off(&first);
             let end = dropped.last_key_value().map(|(index, _)| *index);
             memory.drop_all(dropped, &self.bytes);
@@ -379,5 +390,29 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         }
         self.purge_disk(log_id).await;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use atelier_storage::{DiskId, SledStore, identity};
+    use openraft::impls::leader_id_adv::LeaderId;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_truncation_of_committed_entries_retires_the_directory() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let store: Arc<dyn Store> = Arc::new(SledStore::open(directory.path()).expect("open"));
+        let id = DiskId::from_bytes(&[7; 16]).expect("an id");
+        let disk = OwnDisk::new(1, id, id, store.clone());
+        let (log, _thread) = LogStorage::open(&store).expect("open the log");
+        let mut log = log.with_disk(disk.clone());
+        log.memory().committed = Some(LogId::new(LeaderId { term: 1, node_id: 1 }, 7));
+
+        assert!(log.truncate_after(None).await.is_err());
+
+        disk.finish_marking().await;
+        assert!(disk.unfit().is_some_and(|reason| reason.contains("the only copy")));
+        assert_eq!(identity::is_retired(store.as_ref()), Ok(true));
     }
 }

@@ -6,7 +6,6 @@ use super::codec;
 use super::disk_identity::{self, Disks, OwnDisk};
 use super::eager_assign::AtOnce;
 use super::fast_failover::{Doubts, Succession};
-use super::invariants::ONLY_COPY;
 use super::log_storage::{LogBytes, LogStorage};
 use super::members::Changes;
 use super::network::NetworkFactory;
@@ -133,8 +132,8 @@ impl RaftNode {
 
         let node = options.node.0;
         let disk = OwnDisk::new(node, loaded.disk, fresh, store);
-        let starting =
-            home.spawn(async move { Raft::new(node, config, network, loaded.log, machine).await });
+        let log = loaded.log.with_disk(disk.clone());
+        let starting = home.spawn(Raft::new(node, config, network, log, machine));
         let raft = starting.await.map_err(|error| raft_error(&error))?;
         let raft = raft.map_err(|error| raft_error(&error))?;
 
@@ -407,9 +406,10 @@ async fn claim(store: &Arc<dyn Store>, identity: &Identity) -> Result<(), StartE
 }
 
 fn load(store: &Arc<dyn Store>, fresh: DiskId, has_threads: bool) -> Result<Loaded, StartError> {
+    let is_retired = identity::is_retired(store.as_ref()).map_err(LoadError::Store)?;
     identity::check_fit(store.as_ref()).map_err(|error| match error {
-        // This directory is not damaged, and the remedy for damage would discard it.
-        LoadError::Corrupt { reason, .. } if reason.contains(ONLY_COPY) => StartError::Raft(reason),
+        // The remedy for damage would discard a directory that may be the only copy.
+        LoadError::Corrupt { reason, .. } if is_retired => StartError::Raft(reason),
         error => error.into(),
     })?;
     let disk = identity::disk(store.as_ref(), fresh)?;

@@ -2,7 +2,6 @@
 
 use super::compaction::Compaction;
 use super::disk_identity::{self, OwnDisk};
-use super::invariants::ONLY_COPY;
 use super::log_storage::LogBytes;
 use super::options::RaftOptions;
 use super::types::{LogId, Membership, Raft, TypeConfig, Vote};
@@ -171,10 +170,6 @@ pub(super) async fn publish(
         (told, told_at, is_behind) = (Some(sources), tokio::time::Instant::now(), false);
         let current = metrics.borrow_watched().clone();
         let mut next = status_of(&current, &options, &heard);
-        // openraft returns a storage error only as text.
-        if let Some(reason) = next.stopped.as_ref().filter(|it| it.contains(ONLY_COPY)) {
-            disk.retire(reason.clone());
-        }
         if let Some(unfit) = disk.unfit() {
             next.stopped = Some(unfit.clone());
         }

@@ -23,6 +23,8 @@ const DISK_KEY: &[u8] = b"disk";
 const UNTRIED_KEY: &[u8] = b"untried";
 /// Holds why the directory serves nobody any more, in the log's tree.
 const UNFIT_KEY: &[u8] = b"unfit";
+/// Is beside [`UNFIT_KEY`] if the directory is not damaged.
+const INTACT_KEY: &[u8] = b"intact";
 /// Holds the lineage that goes on without the directory, in the log's tree.
 const SUCCESSOR_KEY: &[u8] = b"successor";
 
@@ -114,6 +116,7 @@ pub fn mark_untried(batch: &mut Batch, identity: &Identity, lost: &[String]) {
     mark(batch, identity);
     batch.remove(SUCCESSOR_KEY);
     batch.remove(UNFIT_KEY);
+    batch.remove(INTACT_KEY);
     batch.set(UNTRIED_KEY, frame::seal(UNTRIED_KEY, lost.join("\n").as_bytes()));
 }
 
@@ -230,6 +233,25 @@ pub fn give_up(store: &dyn Store, reason: &str) -> Result<(), StoreError> {
     let mut batch = Batch::new();
     batch.set(UNFIT_KEY, frame::seal(UNFIT_KEY, reason.as_bytes()));
     store.write(Tree::Log, batch)
+}
+
+/// As [`give_up`], for a directory that is not damaged. The reason must include the remedy. Blocks.
+///
+/// # Errors
+/// When it cannot be written.
+pub fn retire(store: &dyn Store, reason: &str) -> Result<(), StoreError> {
+    let mut batch = Batch::new();
+    batch.set(UNFIT_KEY, frame::seal(UNFIT_KEY, reason.as_bytes()));
+    batch.set(INTACT_KEY, frame::seal(INTACT_KEY, &[]));
+    store.write(Tree::Log, batch)
+}
+
+/// Returns whether [`retire`] has marked the directory. Blocks.
+///
+/// # Errors
+/// When it cannot be read.
+pub fn is_retired(store: &dyn Store) -> Result<bool, StoreError> {
+    Ok(store.read(Tree::Log, INTACT_KEY)?.is_some())
 }
 
 /// Refuses a directory that was given up. Blocks.
