@@ -75,6 +75,21 @@ async fn an_emptied_voter_founds_a_cluster_once_its_learner_is_empty_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_request_to_join_with_a_wrong_token_does_not_end_the_wait() {
+    let mut cluster = voter_and_learner().await;
+    fs::remove_dir_all(cluster.data_of(2)).unwrap();
+    reconfigure(&cluster, 2, "cluster_token = 'the-token-of-another-cluster'");
+    start_and_see_it_wait(&mut cluster).await;
+
+    let (_, log) = cluster.start_until_it_ends(2);
+
+    assert!(log.contains("token"), "{log}");
+    // Several of the founder's rounds.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    assert!(output_of(&cluster, 1, "status").contains("founds no new cluster"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_operator_lets_an_emptied_voter_go_on_by_deleting_the_file_that_it_names() {
     let mut cluster = voter_and_learner().await;
 
@@ -114,6 +129,7 @@ async fn a_clone_retires_and_doctor_names_it() {
     cluster.kill(3);
     let (_, log) = cluster.start_until_it_ends(4);
     assert!(log.contains("with a copy of this data directory"), "{log}");
+    assert!(!log.contains("corrupted"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,9 +29,14 @@ impl JoinAuth {
         self
     }
 
-    fn check(&self, token: &str, address: &str) -> Result<(), Status> {
+    /// Returns whether a token is one of the cluster's.
+    pub fn accepts(&self, token: &str) -> bool {
         // Hashes compare in constant time, so that the time tells nothing of the token.
-        if !self.tokens.contains(&blake3::hash(token.as_bytes())) {
+        self.tokens.contains(&blake3::hash(token.as_bytes()))
+    }
+
+    fn check(&self, token: &str, address: &str) -> Result<(), Status> {
+        if !self.accepts(token) {
             let address = crate::messages::excerpt(address);
             tracing::warn!(address, "a node with another token asked to join");
             return Err(errors::join_token_wrong().status(Code::Unauthenticated));

@@ -5,6 +5,7 @@ mod record;
 use super::bootstrap::greet;
 use super::{Shared, Stage};
 use crate::config::Config;
+use atelier_api::JoinAuth;
 use atelier_cluster::peer_service::Door;
 use atelier_net::channel_pool::Lines;
 use atelier_ports::Log;
@@ -18,7 +19,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 /// How long the configured learners have to respond at a first start. They cannot if they wait to join.
@@ -184,7 +185,7 @@ fn refusal(config: &Config, learner: u64) -> String {
 
 /// Records who asks to join with a valid token, while this node has no cluster to let it into.
 pub(super) struct WatchedDoor {
-    pub(super) door: Arc<dyn Door>,
+    pub(super) door: JoinAuth,
     pub(super) raft: RaftNode,
     pub(super) joiners: Joiners,
 }
@@ -195,18 +196,10 @@ impl Door for WatchedDoor {
         token: &'a str,
         address: &'a str,
     ) -> BoxFuture<'a, Result<NodeId, Status>> {
-        Box::pin(async move {
-            let mut admitting = self.door.let_in(token, address);
-            if self.raft.diagnosis().founding_delay.is_none() {
-                return admitting.await;
-            }
-
-            // A wrong token is refused at once, and a valid request waits for a leader.
-            if let Ok(refused) = timeout(ASK_AGAIN, &mut admitting).await {
-                return refused;
-            }
+        let is_waiting = self.raft.diagnosis().founding_delay.is_some();
+        if is_waiting && self.door.accepts(token) {
             self.joiners.send_if_modified(|joiners| joiners.insert(address.to_owned()));
-            admitting.await
-        })
+        }
+        self.door.let_in(token, address)
     }
 }

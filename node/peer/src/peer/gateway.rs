@@ -5,7 +5,6 @@ use super::consensus::raft_options;
 use crate::config::Config;
 use atelier_api::{Examined, Gateway, GatewayParts, JoinAuth};
 use atelier_auth::{Authenticator, AuthenticatorParts};
-use atelier_cluster::peer_service::Door;
 use atelier_cluster::progress::ProgressFollower;
 use atelier_ports::Log;
 use atelier_state::limits::UNFINISHED_BYTES_MAX;
@@ -73,11 +72,11 @@ impl Shared {
     }
 }
 
-pub(super) fn door(config: &Config, gateway: &Arc<Gateway>) -> Option<Arc<dyn Door>> {
+pub(super) fn door(config: &Config, gateway: &Arc<Gateway>) -> Option<JoinAuth> {
     let has_token = !config.cluster_token.is_empty();
-    has_token.then(|| -> Arc<dyn Door> {
+    has_token.then(|| {
         let auth = JoinAuth::new(&config.cluster_token, gateway.clone());
-        Arc::new(auth.with_secondary_token(&config.cluster_token_secondary))
+        auth.with_secondary_token(&config.cluster_token_secondary)
     })
 }
 
