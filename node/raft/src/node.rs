@@ -136,6 +136,9 @@ impl RaftNode {
         let starting = home.spawn(Raft::new(node, config, network, log, machine));
         let raft = starting.await.map_err(|error| raft_error(&error))?;
         let raft = raft.map_err(|error| raft_error(&error))?;
+        // The service checks a leader's entries against the commit index in the metrics, which are
+        // empty until openraft answers its first request. If it has stopped, the status reports that.
+        drop(raft.with_raft_state(|_| ()).await);
 
         let watched = (log_bytes, heard.clone(), disk.clone());
         let status = spawn_status(&home, &raft, &options, watched);
