@@ -10,7 +10,7 @@
 
 use super::context::Context;
 use super::features::Feature;
-use super::plan::FaultKind;
+use super::plan::{Fault, FaultKind};
 use super::rest::{Broken, Machine};
 use super::rig::links;
 use atelier_ports::Log;
@@ -105,7 +105,7 @@ fn check(context: &Context, window: &[Sample]) -> Result<(), Broken> {
     let (first, last) = (&window[0], &window[window.len() - 1]);
     let faults = context.plan.faults.iter();
     let faults: Vec<_> =
-        faults.filter(|it| it.at_ms <= last.at_ms && first.at_ms <= it.at_ms + it.for_ms).collect();
+        faults.filter(|it| it.at_ms <= last.at_ms && first.at_ms <= end_ms(it)).collect();
     let kinds: Vec<_> = faults.iter().map(|fault| fault.kind).collect();
     let steady = first.running.iter().filter(|it| window.iter().all(|at| at.running.contains(it)));
     let groups = healthy_groups(&Vec::from_iter(steady.map(|it| it.0)), &kinds);
@@ -137,6 +137,16 @@ fn check(context: &Context, window: &[Sample]) -> Result<(), Broken> {
         }
         None => Ok(()),
     }
+}
+
+/// Returns when a fault's effect ends. A sync that began on a slow disk takes its whole time, which
+/// is up to one and a half times the average.
+fn end_ms(fault: &Fault) -> u64 {
+    let last_sync_ms = match fault.kind {
+        FaultKind::SlowDisk { by_ms, .. } => by_ms * 3 / 2,
+        _ => 0,
+    };
+    fault.at_ms + fault.for_ms + last_sync_ms
 }
 
 fn is_majority(group: &Machines, sample: &Sample) -> bool {
