@@ -32,8 +32,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The number of a neighbour's own job.
-const JOB: u64 = 800_000;
+/// The number of a neighbour's own job. No job of the live cluster may have it.
+const JOB: u64 = 790_000;
 /// How long a neighbour's operator waits for its backups.
 const BACKUPS_MAX: Duration = Duration::from_secs(20);
 /// Half of the restores take place this much later, which is beyond the age limit of jobs.
