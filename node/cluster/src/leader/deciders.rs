@@ -115,6 +115,7 @@ impl Deciders {
         let (mut commands, ended) = self.ends(at, view, attempts);
 
         let raise = upgrader::raise(at.now, view, liveness, members);
+        let raise = raise.filter(|_| !upgrader::awaits_founding_member(&view.state, members));
         let identify = upgrader::identify(&view.state, raise.as_ref(), self.cluster_id);
         commands.extend(raise.into_iter().chain(identify));
         commands.extend(self.sweeper.decide(at.now, view, members, liveness.lease()));

@@ -31,6 +31,12 @@ pub fn raise(
     (level > present).then_some(Command::RaiseFeatures(RaiseFeatures { level }))
 }
 
+/// Whether a founding member has yet to register. The first level must last until then: workers
+/// can enrol after it, and one could get that member's id, which the state does not know yet.
+pub(super) fn awaits_founding_member(state: &State, members: &BTreeSet<NodeId>) -> bool {
+    state.features() == features::FIRST && members.iter().any(|id| state.node(*id).is_none())
+}
+
 /// Returns the highest level that all understand; `None` while that is not known.
 pub(super) fn understood(
     now: Duration,

@@ -293,6 +293,28 @@ fn the_level_is_raised_when_every_member_understands_it_and_is_heard() {
     assert_eq!(raised(&world), None, "it is raised once");
 }
 
+/// Workers can enrol at the new level, and the state gives them any id that it does not know.
+#[test]
+fn a_new_cluster_raises_its_level_only_once_the_state_knows_every_member() {
+    let mut world = World::new();
+    let members = BTreeSet::from([1, 5].map(NodeId));
+    for node in members.iter().copied() {
+        let (running, vitals) = (Vec::new(), Vitals::default());
+        let beat = Beat { node, incarnation: 1, running, features: 20, wall_ms: 0, vitals };
+        world.liveness.beat(world.now, beat);
+    }
+    let raises = |world: &mut World| {
+        let commands = world.deciders.decide(world.at(), &world.view(), &world.liveness, &members);
+        commands.iter().any(|command| matches!(command, Command::RaiseFeatures(_)))
+    };
+
+    world.apply(&[register(1, 1, 0)]);
+    assert!(!raises(&mut world));
+
+    world.apply(&[register(5, 1, 0)]);
+    assert!(raises(&mut world));
+}
+
 /// One wrong clock must not forget a history, nor fail what has time left.
 #[test]
 fn nothing_is_judged_by_age_before_most_clocks_are_known() {
