@@ -26,7 +26,7 @@ use std::ops::Add;
 use wgl::Verdict;
 
 /// Steps of the search for one key; beyond it the verdict is that nobody knows.
-pub const STEPS_MAX: u64 = 200_000;
+pub const STEPS_MAX: u64 = 2_000_000;
 
 /// How much of an object's life is in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
