@@ -39,7 +39,7 @@ pub(super) const LARGE: &str = "poster";
 /// Ten of these fill the smallest image store.
 const LARGE_BYTES: usize = 110_000;
 /// With this word, it takes many seconds on a link with a low bandwidth.
-pub(super) const HUGE: &str = "mural";
+pub(super) const HUGE: &str = "tapestry";
 /// Until the faults end, an engine refuses a job with this word in its prompt.
 pub(super) const REFUSED_JOB: &str = "gibberish";
 /// A job with this word in its prompt fails on every engine, with an error that does not say why.
