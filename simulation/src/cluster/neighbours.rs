@@ -51,7 +51,7 @@ pub(super) fn play(context: &Arc<Context>) -> impl Future<Output = Infallible> +
             context.sleep_until(at_ms).await;
             context.onlooker.tell(Event::Act { text: format!("{task:?}") });
             let done = match task {
-                Task::Rehearse => restore(&context, number, None).await,
+                Task::Rehearse => restore(&context, number, false).await,
                 _ => start_empty(&context, number).await,
             };
             match done {
@@ -80,7 +80,7 @@ pub(super) async fn wipe_all(context: &Context) -> Result<(), Broken> {
         Ok(backup) if Some(backup.state.cluster().id) == id => {}
         other => return Err(("restore", format!("it selects {:?}", other.map(|it| it.path)))),
     }
-    restore(context, number + 1, id).await.map_err(|why| ("restore", why))?;
+    restore(context, number + 1, true).await.map_err(|why| ("restore", why))?;
     context.count(&format!("operator {}", Task::WipeAll.name()));
     bucket.violation().map_or(Ok(()), |detail| Err(("storage", detail)))
 }
@@ -92,9 +92,8 @@ async fn start_empty(context: &Context, number: u64) -> Result<bool, String> {
     node.check_owner().map(|()| true)
 }
 
-/// Restores the newest complete backup, if there is one. `lost_id` is the id of a cluster that has
-/// lost every disk; the storage then has no faults.
-async fn restore(context: &Context, number: u64, lost_id: Option<u64>) -> Result<bool, String> {
+/// Restores the newest complete backup, if there is one. With `is_last`, the storage has no faults.
+async fn restore(context: &Context, number: u64, is_last: bool) -> Result<bool, String> {
     let Some((bucket, newest)) =
         context.bucket().and_then(|it| Some((it.copy(), it.retained().pop()?)))
     else {
@@ -118,9 +117,7 @@ async fn restore(context: &Context, number: u64, lost_id: Option<u64>) -> Result
     node.check_retained(&state).map_err(|why| format!("{}: {why}", newest.directory))?;
     node.finish_workflows(&state).await.map_err(|why| format!("{}: {why}", newest.directory))?;
     let results = context.ledger().results.clone();
-    // A backup from before the cluster had an id cannot name the results that were kept under it.
-    let has_lost_id = lost_id == Some(state.cluster().id);
-    for mut result in results.into_iter().filter(|it| has_lost_id && it.order.keep) {
+    for mut result in results.into_iter().filter(|it| is_last && it.order.keep) {
         // The id may name another run than the one that is archived; the image must still be there.
         let job = state.job(id_in_state(orders::FIRST + result.order.number));
         result.is_reused = result.order.reuse || job.is_some_and(|job| !job.phase.is_terminal());
