@@ -197,6 +197,7 @@ impl Backups {
                 biased;
                 Some(ask) = asked.recv() => Some(ask),
                 () = self.due(pause) => None,
+                () = self.gets_id() => None,
             };
             let made = self.make().await.map_err(|error| error.to_string());
             pause = if made.is_ok() { Duration::ZERO } else { RETRY };
@@ -218,6 +219,18 @@ impl Backups {
         let left = every.saturating_sub(self.since(&standing));
         self.parts.clock.sleep(left.max(pause.min(every))).await;
         if self.parts.status.clone().wait_for(RaftStatus::follows_closely).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Waits until an upgrade gives the cluster its id. A restore learns the id from the next backup,
+    /// and finds the kept results by it.
+    async fn gets_id(&self) {
+        let mut view = self.view.clone();
+        let has_id = |view: &View| Owner::of(&view.state).map(|owner| owner.id != 0);
+        let is_upgraded = view.until(|view| has_id(view) == Some(false)).await.is_ok()
+            && view.until(|view| has_id(view) == Some(true)).await.is_ok();
+        if !is_upgraded {
             std::future::pending::<()>().await;
         }
     }

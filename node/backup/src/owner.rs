@@ -12,6 +12,7 @@ use atelier_state::mutants::FeatureBug;
 use atelier_state::{State, features};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
 use std::time::Duration;
 use time::OffsetDateTime;
 
@@ -97,6 +98,11 @@ pub(crate) struct Found {
     /// 0 if it has none.
     pub(crate) id: u64,
     pub(crate) backup: StoredBackup,
+}
+
+/// Returns the id of the cluster that made the backup at `place`, if it has one by now.
+pub(crate) fn cluster_id_of(found: &[Found], place: &str) -> Option<NonZeroU64> {
+    NonZeroU64::new(found.iter().find(|it| it.backup.place == place)?.id)
 }
 
 /// How one of several backups is selected.

@@ -5,7 +5,7 @@ use super::directory::{
     around, choose_in, choose_of_cluster, choose_of_node, pictures_of, related,
 };
 use super::file::{self, Head};
-use super::owner::{Chosen, Found, Preference, latest_lineage, passed_over};
+use super::owner::{Chosen, Found, Preference, cluster_id_of, latest_lineage, passed_over};
 use atelier_artifacts::models::bucket as models;
 use atelier_artifacts::{DirectoryShelf, digest_of};
 use atelier_blobs::DirectoryBlobs;
@@ -13,7 +13,7 @@ use atelier_ports::Store;
 use atelier_ports::backups::StoredBackup;
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_ports::lineage::{base_of, generation_of};
-use atelier_raft::{RecoverError, decode_state, next_lineage, put_log, put_state};
+use atelier_raft::{RecoverError, begin_log, decode_state, next_lineage, put_state};
 use atelier_state::auth::{Anonymous, ApiKey};
 use atelier_state::{Author, Digest, NodeId, SnapshotError, State};
 use atelier_storage::snapshots::Snapshots;
@@ -22,6 +22,7 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::fs::{self, DirEntry, File, TryLockError};
 use std::io;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -50,6 +51,9 @@ pub struct Backup {
     pub(crate) notes: Vec<String>,
     /// The latest lineage that has backups beside it.
     pub(crate) latest: String,
+    /// The id of its cluster, as the backups beside it record it. The state may be older than the id,
+    /// by which the kept results are found.
+    pub(crate) cluster_id: Option<NonZeroU64>,
 }
 
 /// The outcome of a selection that never passes over a newer backup by itself.
@@ -269,11 +273,13 @@ impl Backup {
         };
         let found = around(&path, &head.cluster);
         let latest = latest_lineage(&head.cluster, found.iter().map(|it| it.lineage.clone()));
+        let canonical = path.canonicalize().unwrap_or_default();
+        let cluster_id = cluster_id_of(&found, &canonical.display().to_string());
         let age = |it: &Found| (generation_of(&it.lineage), it.backup.log_index);
         let newest = related(found, &head.cluster, state.cluster().id).max_by_key(age);
         let newer = newest.filter(|it| age(it) > (generation_of(&head.cluster), state.applied().0));
         notes.extend(newer.map(|it| passed_over(&it.backup)));
-        Ok(Backup { path, head, state, origin: Origin::Directory, notes, latest })
+        Ok(Backup { path, head, state, origin: Origin::Directory, notes, latest, cluster_id })
     }
 
     /// Returns which other backups were passed over when this one was selected, and why.
@@ -507,7 +513,7 @@ pub async fn restore_into<S: Store>(
     }
     let why = format!("from {}", backup.path.display());
     let author = Author { who: "restore".to_owned(), why, at_ms: now_ms };
-    put_log(&store, &state, &identity, &target.address, author)?;
+    begin_log(&store, &state, backup.cluster_id, &identity, &target.address, author)?;
     Ok(Restoration { cluster: identity.cluster, contents })
 }
 

@@ -343,6 +343,33 @@ async fn whoever_asks_is_told_where_it_lies_or_what_is_wrong() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_from_before_the_id_is_restored_with_the_id_of_its_cluster() {
+    let world = world_in(Arc::new(tempfile::tempdir().expect("a temporary directory")));
+    world.raise(features::CLUSTER_ID - 1);
+    let running = tokio::spawn(world.backups.clone().run(CancellationToken::new()));
+    let earlier = world.backups.back_up().await.expect("it is backed up").place;
+    world.identify(3, true);
+    while world.backups.list().await.expect("listed").len() < 2 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    running.abort();
+
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let address = "http://127.0.0.1:7861".to_owned();
+    let target = RestoreTarget { data: data.path().into(), node: None, address };
+    let backup = Backup::open(&earlier, "test").expect("whole");
+    let restored = restore_to(&backup, &target, 1, [0; 4]).await.expect("restored");
+
+    let options = RaftOptions::new(NodeId(1), restored.cluster, target.address);
+    let store: Arc<dyn Store> = Arc::new(SledStore::open(data.path()).expect("it opens"));
+    let node = RaftNode::start(options, store, Arc::new(TonicDial), &Counting::default()).await;
+    let node = node.expect("it starts");
+    let has_id = |view: &View| view.state.cluster().id != 0;
+    assert_eq!(node.view().wait_for(has_id).await.expect("it runs").state.cluster().id, 3);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_goes_on_alone_from_a_backup_and_draws_what_was_being_drawn() {
     let world = world();
     let picture = world.draw(1, "one").await;

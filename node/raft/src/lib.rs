@@ -64,11 +64,11 @@ pub use initialize::InitializeClusterError;
 pub use invariants::BROKEN as INVARIANT_BROKEN;
 pub use leader_transfer::{SnapshotError, TransferError};
 #[doc(hidden)]
-pub use legacy::{base_of, generation_of};
+pub use legacy::{base_of, generation_of, put_log};
 pub use members::ChangeMembersError;
 pub use node::{RaftNode, StartError};
 pub use options::RaftOptions;
 pub use recover::next_lineage;
 pub use recover::{RecoverError, Recovered, Recovery, recover};
-pub use restore::{decode_state, encode_state, put_log, put_state};
+pub use restore::{begin_log, decode_state, encode_state, put_state};
 pub use service::RaftService;

@@ -1,7 +1,7 @@
 //! Serialises the state for a backup, and writes it into an empty directory.
 //!
 //! ```text
-//!   state ──► put_state: snapshot, mark ──► whatever else belongs to it ──► put_log: one batch, with the log's mark
+//!   state ──► put_state: snapshot, mark ──► whatever else belongs to it ──► begin_log: one batch, with the log's mark
 //! ```
 //!
 //! The order is what makes an interrupted restoration harmless: a directory whose state is marked and whose log is not is
@@ -23,6 +23,7 @@ use atelier_storage::{Identity, LoadError, identity};
 use bytes::Bytes;
 use openraft::impls::leader_id_adv::LeaderId;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::num::NonZeroU64;
 
 /// Encodes a state as a snapshot, and hands it out in parts. Blocks for as long as that takes.
 ///
@@ -53,19 +54,23 @@ pub fn put_state(store: &dyn Store, state: &State, identity: &Identity) -> Resul
     Ok(())
 }
 
-/// Begins the log behind a state that was put: the node is the only voter, and whatever was leased waits again. Blocks.
+/// Begins the log after a state that was put. The node is the only voter, and leased jobs are
+/// queued again. Blocks.
+///
+/// A state without an id gets `later_id`, the one that its cluster got afterwards, or a new one.
 ///
 /// # Errors
 /// When the store fails.
-pub fn put_log(
+pub fn begin_log(
     store: &dyn Store,
     state: &State,
+    later_id: Option<NonZeroU64>,
     identity: &Identity,
     address: &str,
     author: Author,
 ) -> Result<(), RecoverError> {
     let last = last_of(state);
-    let mut first = note_restore(state, identity, &author);
+    let mut first = note_restore(state, later_id, identity, &author);
     first.extend(ready_to_serve(state, identity.node, &author));
     let alone = Alone { identity, address, lost: &[], state, last: last.index(), term: 0, author };
     let mut batch = alone.batch_after(first)?;
@@ -76,7 +81,12 @@ pub fn put_log(
 
 /// Records the time of the restore, which suspends the age limit of jobs. That needs feature level
 /// 26, to which the only member would rise at its start anyway.
-fn note_restore(state: &State, identity: &Identity, author: &Author) -> Vec<Command> {
+fn note_restore(
+    state: &State,
+    later_id: Option<NonZeroU64>,
+    identity: &Identity,
+    author: &Author,
+) -> Vec<Command> {
     let mut commands = Vec::new();
     if state.features() < features::RESILIENCE {
         commands.push(Command::RaiseFeatures(RaiseFeatures { level: features::RESILIENCE }));
@@ -84,9 +94,10 @@ fn note_restore(state: &State, identity: &Identity, author: &Author) -> Vec<Comm
 
     // No node may see that level without an id. The name ends with the lineage, which is random.
     if state.cluster().id == 0 {
-        let id =
+        let new_id =
             BuildHasherDefault::<DefaultHasher>::new().hash_one((&identity.cluster, author.at_ms));
-        let identify = ClusterChange::Identify { id: id.max(1), is_upgraded: true };
+        let id = later_id.map_or(new_id.max(1), NonZeroU64::get);
+        let identify = ClusterChange::Identify { id, is_upgraded: true };
         commands.push(Command::ChangeCluster(identify));
     }
 

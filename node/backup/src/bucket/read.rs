@@ -4,7 +4,7 @@ use super::BucketError;
 use super::encryption::{DecryptError, Identities};
 use super::layout::{BACKUPS, Catalog, Done, IN_FLIGHT, Name, Piece, url};
 use crate::file;
-use crate::owner::{Chosen, Found, Preference, choose, latest_lineage, passed_over};
+use crate::owner::{Chosen, Found, Preference, choose, cluster_id_of, latest_lineage, passed_over};
 use crate::restore::{Backup, Origin, Pictures, RestoreError, Selected};
 use atelier_artifacts::digest_of;
 use atelier_artifacts::models::bucket as models;
@@ -111,7 +111,9 @@ impl Source {
 
     async fn read(self, Chosen { place, mut notes, .. }: Chosen) -> Result<Backup, RestoreError> {
         let (head, state) = self.read_state().await.map_err(|error| self.offer(error, |_| true))?;
-        let newest = self.catalog.found(&*self.store).pop().map(|it| it.backup);
+        let mut found = self.catalog.found(&*self.store);
+        let cluster_id = cluster_id_of(&found, &place);
+        let newest = found.pop().map(|it| it.backup);
         notes.extend(newest.filter(|it| it.place != place).as_ref().map(passed_over));
         let lineages = self.store.folders(BACKUPS).await.map_err(BucketError::from)?;
         let latest = latest_lineage(&head.cluster, lineages);
@@ -120,7 +122,7 @@ impl Source {
             notes.push(format!("a later lineage has backups, which may be newer: {folder}"));
         }
         let origin = Origin::Bucket(Box::new(self));
-        Ok(Backup { path: place.into(), head, state, origin, notes, latest })
+        Ok(Backup { path: place.into(), head, state, origin, notes, latest, cluster_id })
     }
 }
 

@@ -139,7 +139,10 @@ impl BucketBackups {
     }
 
     fn is_due(&self, catalog: &Catalog) -> bool {
-        schedule::is_due(catalog, &self.settings, self.parts.clock.wall_ms())
+        // A restore learns the id from a backup, and finds the kept results by it.
+        let has_id = self.owner().is_some_and(|owner| owner.id != 0);
+        let is_id_unrecorded = has_id && catalog.newest().is_some_and(|(_, done)| done.id() == 0);
+        is_id_unrecorded || schedule::is_due(catalog, &self.settings, self.parts.clock.wall_ms())
     }
 
     fn leads(&self) -> bool {

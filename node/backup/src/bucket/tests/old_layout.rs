@@ -70,3 +70,16 @@ async fn backups_without_an_id_are_continued_only_by_the_upgraded_cluster() {
     let full = old.back_up(true).await.expect("made");
     assert_eq!((old.list().await, new.list().await.len()), (vec![full], 1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_upgrade_records_the_id_at_once_and_an_earlier_backup_is_restored_with_it() {
+    let site = Site::new().namesake();
+    site.world.raise(features::CLUSTER_ID - 1);
+    let earlier = site.back_up(true).await.expect("made");
+
+    site.world.identify(3, true);
+    run(&[&site.node("test", 1, true)], 60).await;
+
+    let backup = site.fetch(at(&earlier.place)).await.expect("named");
+    assert_eq!((backup.state.cluster().id, backup.cluster_id.map(u64::from)), (0, Some(3)));
+}
