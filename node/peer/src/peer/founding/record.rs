@@ -40,8 +40,8 @@ impl Record {
     /// # Errors
     /// If the file exists but cannot be read: it may name members that hold the cluster's data.
     pub(super) async fn read(&self) -> io::Result<BTreeSet<String>> {
-        let path = self.path().await;
-        let read = move || path.exists().then(|| atelier_files::text::read(&path)).transpose();
+        let record = self.clone();
+        let read = move || record.find().map(|path| atelier_files::text::read(&path)).transpose();
         let text = tasks::blocking(read).await.map_err(|it| io::Error::other(it.to_string()))?;
         let text = text.map_err(io::Error::other)?.unwrap_or_default();
 
@@ -52,11 +52,28 @@ impl Record {
         Ok(lines.map(str::to_owned).collect())
     }
 
-    /// Returns the first place that has the file.
+    /// Returns the place of the file.
     pub(super) async fn path(&self) -> PathBuf {
-        let places = self.places.clone();
-        let found = tasks::blocking(move || places.into_iter().find(|it| it.exists())).await;
+        let record = self.clone();
+        let found = tasks::blocking(move || record.find()).await;
         found.ok().flatten().unwrap_or_else(|| self.places[0].clone())
+    }
+
+    /// Returns the first place that has the file, or that cannot be searched for it. Blocks.
+    fn find(&self) -> Option<PathBuf> {
+        let may_exist = |place: &&PathBuf| match place.try_exists() {
+            Ok(exists) => exists,
+            // No file has a name that is too long.
+            Err(error) if error.kind() == io::ErrorKind::InvalidFilename => false,
+            Err(_) => **place != self.places[0] || self.uses_system_directory(),
+        };
+        self.places.iter().find(may_exist).cloned()
+    }
+
+    /// A node of another user, such as root, leaves the service's directory alone. Blocks.
+    fn uses_system_directory(&self) -> bool {
+        let owner = |path: &Path| path.metadata().ok().map(|it| it.uid());
+        self.places[0].parent().and_then(owner) == owner(&self.data)
     }
 
     /// Writes the file whenever the members change.
@@ -96,9 +113,7 @@ impl Record {
         let text = format!("{}\n{}\n", self.cluster, others.join("\n"));
         let write = |path| atomic::write(path, text.as_bytes(), atomic::SECRET, Durability::Full);
 
-        // A node of another user, such as root, leaves the service's directory alone.
-        let owner = |path: &Path| path.metadata().ok().map(|it| it.uid());
-        if owner(Path::new(SYSTEM_DIRECTORY)) != owner(&self.data) || write(system).is_err() {
+        if !self.uses_system_directory() || write(system).is_err() {
             return write(beside);
         }
         drop(std::fs::remove_file(beside));
@@ -121,5 +136,18 @@ mod tests {
         std::fs::create_dir(&record.places[1]).expect("it is new");
 
         assert!(record.read().await.is_err());
+    }
+
+    /// A link to itself stands for a missing permission, which does not stop root.
+    #[tokio::test]
+    async fn a_place_that_cannot_be_searched_is_not_an_empty_one() {
+        for place in 0..2 {
+            let directory = tempfile::tempdir().expect("a directory");
+            let places = ["system", "beside"].map(|name| directory.path().join(name));
+            std::os::unix::fs::symlink(&places[place], &places[place]).expect("it is new");
+            let record = Record { cluster: "studio".into(), data: directory.path().into(), places };
+
+            assert!(record.read().await.is_err(), "place {place}");
+        }
     }
 }
