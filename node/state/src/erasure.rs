@@ -23,7 +23,8 @@ use std::sync::Arc;
 pub const ERASURES_MAX: usize = 4_096;
 /// Files in one [`ErasureStep::AddFiles`].
 pub const STEP_FILES_MAX: usize = 1_024;
-/// Files of all erasures. Further ones are not listed, and wait for the ordinary collection.
+/// Files of all erasures. Further ones are not listed, and wait for the ordinary collection. A job's
+/// erasure can always list [`STEP_FILES_MAX`].
 pub(crate) const FILES_MAX: usize = 262_144;
 
 /// What is erased.

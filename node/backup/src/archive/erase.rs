@@ -86,7 +86,8 @@ impl Sweep<'_> {
             return Ok(());
         }
         self.delete_results().await?;
-        match self.scope.job {
+        let lists_all_files = self.erasure.files.len() < STEP_FILES_MAX;
+        match self.scope.job.filter(|_| lists_all_files) {
             Some(job) if !self.is_in_tenant_index(job).await? => self.search_index_of(job).await?,
             _ => self.search(&self.layout.index(), "").await?,
         }

@@ -1,6 +1,7 @@
 //! Applies the steps of an erasure.
 
-use crate::erasure::{ERASURES_MAX, ErasureStep, FILES_MAX, Scope};
+use crate::erasure::{ERASURES_MAX, ErasureStep, FILES_MAX, STEP_FILES_MAX, Scope};
+use crate::features;
 use crate::file_names::NamedFile;
 use crate::job::Digest;
 use crate::reply::{LogIndex, Refusal};
@@ -68,7 +69,13 @@ impl State {
         let erasures = &mut Arc::make_mut(&mut self.cluster).erasures;
         let listed: usize = erasures.values().map(|it| it.files.len()).sum();
         let erasure = &mut erasures[scope];
-        for file in files.iter().take(FILES_MAX.saturating_sub(listed)) {
+        // The list locates a job's index objects, so other erasures must not use up its capacity.
+        let has_reserve = scope.job.is_some()
+            && erasure.files.len() < STEP_FILES_MAX
+            && self.features.0 >= features::RECORDED_FACTS;
+        let capacity = if has_reserve { files.len() } else { FILES_MAX.saturating_sub(listed) };
+
+        for file in files.iter().take(capacity) {
             if erasure.files.insert(*file).is_none() {
                 erasure.changed = index;
                 erasure.cleared.clear();

@@ -105,3 +105,19 @@ fn a_report_from_before_a_change_neither_counts_nor_finishes() {
     step(&mut state, &scope, ErasureStep::Finish(second));
     assert!(state.cluster().erasures.is_empty());
 }
+
+#[test]
+fn a_job_lists_its_files_although_a_tenant_has_used_up_the_limit() {
+    let mut state = check("raise 27 -> done");
+    let file = |number: u32| Digest(*blake3::hash(&number.to_be_bytes()).as_bytes());
+    let (tenant, job) = (begin(&mut state, None), begin(&mut state, Some(1)));
+    for first in (0..=262_144).step_by(1_024) {
+        let files = ErasureStep::AddFiles((first..first + 1_024).map(file).collect());
+        state.apply(LogIndex(state.applied().0 + 1), &Command::erase(&tenant, files));
+    }
+
+    step(&mut state, &job, ErasureStep::AddFiles(vec![file(u32::MAX)]));
+
+    let listed = [tenant, job].map(|scope| state.cluster().erasures[&scope].files.len());
+    assert_eq!(listed, [262_144, 1]);
+}
