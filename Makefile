@@ -141,7 +141,7 @@ checksums: ## Write target/package/SHA256SUMS.
 
 ##@ More tests
 
-test-full: tools ## make test and make lint, the API check, the releases' Python tests, the slow tests, make card, trained weights, the release build, the packages, the container images, the GitHub workflows, Kubernetes, the upgrade, the browser, all seeds, mutants and fuzzing.
+test-full: tools ## make test and make lint, known vulnerabilities, the API check, the releases' Python tests, the slow tests, make card, trained weights, the release build, the packages, the container images, the GitHub workflows, Kubernetes, the upgrade, the browser, all seeds, mutants and fuzzing.
 	@.ci/test-full
 
 verify: test lint ## Run the tests and lints that a change must pass; modifies no files.

@@ -10,6 +10,8 @@
 //! a model's headers ─▶ names ─▶ model ───────┴───────────────────────────────────┘
 //! ```
 
+#![forbid(unsafe_code)]
+
 pub mod controlnet;
 mod fault;
 mod foreign;

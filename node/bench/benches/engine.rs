@@ -20,8 +20,8 @@ use atelier_diffusion::noise::{Purpose, normal};
 use atelier_diffusion::synthetic::{self, Recipe, Scale};
 use atelier_diffusion::tap::Tap;
 use atelier_diffusion::{Image, Pipeline, Precision, Request};
-use burn::backend::flex::{Flex, FlexDevice};
-use burn::tensor::{DType, Tensor, TensorData};
+use burn_flex::{Flex, FlexDevice};
+use burn_tensor::{DType, Tensor, TensorData};
 
 const PROMPT: &str = "a cat on a blue background";
 /// What each figure is the median of.

@@ -20,9 +20,9 @@ use atelier_diffusion::tokenizer::PROMPT_TOKENS_MAX;
 use atelier_diffusion::transformer::ZImageTransformer2DModel;
 use atelier_diffusion::weights::{Encoding, PackedMatrix, Wanted, Weights};
 use atelier_diffusion::{MemoryPlan, Placement, Precision, synthetic};
-use burn::backend::cuda::Cuda;
-use burn::tensor::backend::Backend;
-use burn::tensor::{DType, Tensor, TensorData};
+use burn_cuda::Cuda;
+use burn_tensor::backend::Backend;
+use burn_tensor::{DType, Tensor, TensorData};
 use clap::{Parser, ValueEnum};
 
 /// What loading may take of the host, beyond what the driver and the libraries have.

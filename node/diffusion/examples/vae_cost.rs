@@ -12,7 +12,7 @@ use atelier_diffusion::noise::{Purpose, normal};
 use atelier_diffusion::plan::{gigabytes, strips};
 use atelier_diffusion::tap::{Tap, values};
 use atelier_diffusion::{Image, Pipeline, Placement, Precision};
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 use clap::{Parser, ValueEnum};
 use serde::{Deserialize, Serialize};
 

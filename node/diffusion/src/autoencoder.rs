@@ -15,8 +15,8 @@
 
 mod strips;
 
-use burn::tensor::backend::Backend;
-use burn::tensor::{DType, Tensor};
+use burn_tensor::backend::Backend;
+use burn_tensor::{DType, Tensor};
 
 pub use self::strips::Striping;
 use self::strips::{StripConvolution, Strips};

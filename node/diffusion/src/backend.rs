@@ -13,8 +13,8 @@ mod share;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use burn::backend::flex::{Flex, FlexDevice};
-use burn::tensor::{DType, Tensor, TensorData};
+use burn_flex::{Flex, FlexDevice};
+use burn_tensor::{DType, Tensor, TensorData};
 
 #[cfg(feature = "cuda")]
 pub use self::card::Card;
@@ -434,14 +434,7 @@ impl AnyPipeline {
             #[cfg(feature = "cuda")]
             Device::Gpu(card) => {
                 let names = [&format!("cuda-{backend}"), &*card.kind, &card.name];
-                Self::load_on::<burn::backend::cuda::Cuda>(
-                    source,
-                    &card.device,
-                    setup,
-                    digests,
-                    names,
-                    watch,
-                )
+                Self::load_on::<burn_cuda::Cuda>(source, &card.device, setup, digests, names, watch)
             }
         }
     }

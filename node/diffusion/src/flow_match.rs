@@ -14,8 +14,8 @@
 
 mod spacing;
 
-use burn::tensor::Tensor;
-use burn::tensor::backend::Backend;
+use burn_tensor::Tensor;
+use burn_tensor::backend::Backend;
 
 use crate::config::SchedulerConfig;
 

@@ -15,8 +15,8 @@ pub(crate) mod pages;
 pub mod plain;
 pub(crate) mod window;
 
-use burn::tensor::backend::Backend;
-use burn::tensor::{Tensor, TensorData};
+use burn_tensor::backend::Backend;
+use burn_tensor::{Tensor, TensorData};
 
 use self::fused::Fused;
 use self::window::{Norm, Window};

@@ -5,8 +5,8 @@
 //! visited. Each layer loads itself by the reference's names and knows nothing of the model around
 //! it.
 
-use burn::tensor::backend::Backend;
-use burn::tensor::{DType, Tensor, TensorData};
+use burn_tensor::backend::Backend;
+use burn_tensor::{DType, Tensor, TensorData};
 
 use crate::kernels::fused::RowNorm;
 use crate::kernels::window::Norm;

@@ -3,7 +3,7 @@
 //! Owns the three lists, made by the components' own walks over imagined weights, so that loading,
 //! the memory plan and the generator agree with what is computed.
 
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 
 use crate::autoencoder::AutoencoderKL;
 use crate::config::{PipelineConfig, TransformerConfig};

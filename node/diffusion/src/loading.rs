@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::Mutex;
 
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 
 use crate::autoencoder::AutoencoderKL;
 use crate::backend::host;

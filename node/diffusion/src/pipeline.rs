@@ -18,8 +18,8 @@ mod sanity;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use burn::tensor::backend::Backend;
-use burn::tensor::{DType, Tensor, TensorData};
+use burn_tensor::backend::Backend;
+use burn_tensor::{DType, Tensor, TensorData};
 
 pub use self::sanity::SanityCheck;
 use crate::autoencoder::AutoencoderKL;

@@ -10,7 +10,7 @@ pub(crate) mod queue;
 use std::fmt;
 use std::sync::Arc;
 
-use burn::tensor::DType;
+use burn_tensor::DType;
 
 use crate::config::PipelineConfig;
 use crate::kernels::Kernels;

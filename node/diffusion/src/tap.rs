@@ -3,8 +3,8 @@
 //! Owns nothing but the way to look. The parity check opens a tap to compare each stage with the
 //! reference's; the product runs with the tap closed, which costs one test of a pointer.
 
-use burn::tensor::backend::Backend;
-use burn::tensor::{DType, Tensor};
+use burn_tensor::backend::Backend;
+use burn_tensor::{DType, Tensor};
 
 /// What a tap shows: a name, the shape and the values as f32.
 type Look<'a> = dyn FnMut(&str, Vec<usize>, Vec<f32>) + Send + 'a;

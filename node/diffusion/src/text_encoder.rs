@@ -9,8 +9,8 @@
 //!
 //! Source: transformers `models/qwen3/modeling_qwen3.py`.
 
-use burn::backend::flex::{Flex, FlexDevice};
-use burn::tensor::{DType, Int, Tensor, TensorData};
+use burn_flex::{Flex, FlexDevice};
+use burn_tensor::{DType, Int, Tensor, TensorData};
 
 use crate::config::TextEncoderConfig;
 use crate::kernels::{Kernels, Mask, Pairs, Rope};

@@ -24,8 +24,8 @@ pub(crate) mod control;
 mod fused;
 mod rope;
 
-use burn::tensor::backend::Backend;
-use burn::tensor::{DType, Tensor, TensorData};
+use burn_tensor::backend::Backend;
+use burn_tensor::{DType, Tensor, TensorData};
 
 use self::rope::RopeEmbedder;
 use crate::config::TransformerConfig;

@@ -38,7 +38,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 pub(crate) use atelier_adapters::{gguf, names};
-use burn::tensor::{DType, Tensor};
+use burn_tensor::{DType, Tensor};
 
 use crate::kernels::Kernels;
 use crate::plan::StreamedLayers;

@@ -178,7 +178,7 @@ fn the_model_has_no_word_of_the_cluster() {
         assert!(!reached.contains(cluster), "atelier-diffusion reaches {cluster}");
     }
     assert!(
-        reached.contains("burn"),
+        reached.contains("burn-tensor"),
         "the walk finds burn where it is, so it can find it elsewhere"
     );
 }

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use burn::tensor::{Tensor, TensorData};
+use burn_tensor::{Tensor, TensorData};
 
 use crate::kernels::window::{Norm, Window};
 use crate::kernels::{ConvKind, Kernels, Then};

@@ -6,9 +6,9 @@ use std::panic::{self, AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::{process, thread};
 
-use burn::backend::cuda::{Cuda, CudaDevice};
-use burn::tensor::backend::Backend;
-use burn::tensor::{DType, Tensor};
+use burn_cuda::{Cuda, CudaDevice};
+use burn_tensor::backend::Backend;
+use burn_tensor::{DType, Tensor};
 use cubecl::Runtime;
 use cubecl::config::cache::CacheConfig;
 use cubecl::config::memory::PersistentMemory;

@@ -1,7 +1,7 @@
 //! Checks a ControlNet's file against the loaded model, with the code that checked it when it was added.
 
 use atelier_adapters::controlnet::{self, ControlNet, Dimensions};
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 
 use super::ControlNetError;
 use crate::config::TransformerConfig;

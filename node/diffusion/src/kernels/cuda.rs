@@ -32,13 +32,13 @@ mod widen;
 use std::ops::Range;
 use std::sync::OnceLock;
 
-use burn::backend::cuda::{Cuda, CudaDevice};
-use burn::tensor::ops::ConvOptions;
-use burn::tensor::{DType, Shape, Tensor, TensorData, TensorPrimitive};
 use burn_cubecl::kernel::conv::{ConvStrategy, conv_forward};
 use burn_cubecl::kernel::into_contiguous;
 use burn_cubecl::ops::numeric::empty_device_contiguous_dtype;
 use burn_cubecl::tensor::CubeTensor;
+use burn_cuda::{Cuda, CudaDevice};
+use burn_tensor::ops::ConvOptions;
+use burn_tensor::{DType, Shape, Tensor, TensorData, TensorPrimitive};
 use cubecl::Runtime;
 use cubecl::cuda::CudaRuntime;
 use cubecl::prelude::{ArrayArg, CubeCount, CubeDim};

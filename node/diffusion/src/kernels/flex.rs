@@ -24,8 +24,8 @@ mod winograd_2d;
 use std::array::from_fn;
 use std::sync::Arc;
 
-use burn::backend::flex::{Flex, FlexTensor, Layout};
-use burn::tensor::{Bytes, DType, Shape, Tensor, TensorPrimitive};
+use burn_flex::{Flex, FlexTensor, Layout};
+use burn_tensor::{Bytes, DType, Shape, Tensor, TensorPrimitive};
 use rayon::prelude::*;
 
 use self::images::Prepared;

@@ -4,7 +4,7 @@
 //! that would cost much of what the product saves, so the neighbouring row kernels do it. Each
 //! method gives the result of the [`Kernels`] methods that it stands for.
 
-use burn::tensor::Tensor;
+use burn_tensor::Tensor;
 
 use super::{Kernels, Rope};
 

@@ -1,9 +1,9 @@
 //! Each kernel in plain burn operations: what it means, and what a backend without its own does.
 
-use burn::tensor::backend::Backend;
-use burn::tensor::module::{attention, conv2d, interpolate};
-use burn::tensor::ops::{AttentionModuleOptions, ConvOptions, InterpolateMode, InterpolateOptions};
-use burn::tensor::{Bool, DType, Tensor, TensorData, activation};
+use burn_tensor::backend::Backend;
+use burn_tensor::module::{attention, conv2d, interpolate};
+use burn_tensor::ops::{AttentionModuleOptions, ConvOptions, InterpolateMode, InterpolateOptions};
+use burn_tensor::{Bool, DType, Tensor, TensorData, activation};
 
 use super::window::Window;
 use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then};

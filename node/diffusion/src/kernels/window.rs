@@ -8,8 +8,8 @@
 use std::iter::repeat_n;
 use std::ops::Range;
 
-use burn::tensor::backend::Backend;
-use burn::tensor::{DType, Tensor, TensorData};
+use burn_tensor::backend::Backend;
+use burn_tensor::{DType, Tensor, TensorData};
 
 use super::{Kernels, Then};
 use crate::tap::values;

@@ -4,8 +4,8 @@ use std::sync::PoisonError;
 
 use atelier_adapters::Model;
 use atelier_adapters::lora::Component;
-use burn::backend::flex::FlexDevice;
-use burn::tensor::{DType, Tensor};
+use burn_flex::FlexDevice;
+use burn_tensor::{DType, Tensor};
 
 use super::changes::{Changes, Place, Term};
 use super::delta::{Delta, Form};

@@ -6,7 +6,7 @@
 //!
 //! Gains multiply the rows and the columns of a matrix. Only a DoRA has them.
 
-use burn::tensor::{DType, Device, Tensor};
+use burn_tensor::{DType, Device, Tensor};
 
 use super::delta::{Factor, Form};
 use super::hadamard;

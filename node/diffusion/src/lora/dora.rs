@@ -13,7 +13,7 @@
 
 use std::ops::Range;
 
-use burn::tensor::{DType, Tensor};
+use burn_tensor::{DType, Tensor};
 
 use super::changes::{Gain, Gains, Place, Term};
 use super::delta::Delta;

@@ -4,8 +4,8 @@
 //! pair of their columns of `up` gives a column, and each pair of their rows of `down` a row. Where
 //! that has more values than the layer, the whole matrix is formed instead.
 
-use burn::backend::flex::{Flex, FlexDevice};
-use burn::tensor::DType;
+use burn_flex::{Flex, FlexDevice};
+use burn_tensor::DType;
 
 use super::delta::Factor;
 use super::matrix::Matrix;

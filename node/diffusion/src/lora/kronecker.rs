@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use burn::tensor::{DType, Tensor};
+use burn_tensor::{DType, Tensor};
 
 use super::delta::Factor;
 use super::matrix::Matrix;
@@ -93,7 +93,7 @@ impl<B: Kernels> Chain<B> {
 
 #[cfg(test)]
 mod tests {
-    use burn::backend::flex::{Flex, FlexDevice};
+    use burn_flex::{Flex, FlexDevice};
 
     use super::*;
     use crate::noise::{Purpose, normal};

@@ -1,6 +1,6 @@
 //! Between images and scaled latents, by the route that the memory allows.
 
-use burn::tensor::Tensor;
+use burn_tensor::Tensor;
 
 use super::Pipeline;
 use crate::autoencoder::Posterior;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 
 use crate::config::PipelineConfig;
 use crate::controlnet::encoding_beside;

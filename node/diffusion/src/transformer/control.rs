@@ -14,7 +14,7 @@
 //! the networks were trained with.
 
 pub(crate) use atelier_adapters::controlnet::{LAYERS, REFINER};
-use burn::tensor::{DType, Tensor};
+use burn_tensor::{DType, Tensor};
 
 use super::{
     Modulation, RefinedCaption, Sequence, ZImageTransformer2DModel, ZImageTransformerBlock,

@@ -1,6 +1,6 @@
 //! A block on a backend that [fuses](crate::kernels::fused) its products with its row operations.
 
-use burn::tensor::Tensor;
+use burn_tensor::Tensor;
 
 use super::{Attention, FeedForward, Modulation, ZImageTransformerBlock};
 use crate::kernels::{Kernels, Mask, Rope};

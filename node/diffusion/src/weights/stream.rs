@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use burn::tensor::TensorData;
+use burn_tensor::TensorData;
 use half::bf16;
 use half::vec::HalfBitsVecExt;
 use pulp::bytemuck::cast_slice_mut;
@@ -346,7 +346,7 @@ mod tests {
 
     #[test]
     fn comfyuis_rotated_int8_keeps_its_bytes_its_scales_and_its_group() {
-        use burn::backend::flex::{Flex, FlexDevice};
+        use burn_flex::{Flex, FlexDevice};
         use safetensors::{Dtype, tensor::TensorView};
 
         // No row reaches 127, so a conversion would change every byte; and it would take groups of 64.
@@ -402,15 +402,10 @@ mod tests {
         let folder = tempfile::tempdir().expect("a temporary folder");
         safetensors::serialize_to_file(tensors, None, &folder.path().join("model.safetensors"))
             .expect("a file");
-        let device = &burn::backend::flex::FlexDevice;
-        let mut weights = Weights::<burn::backend::flex::Flex>::open(
-            folder.path(),
-            "vae",
-            "model",
-            device,
-            Precision::F32,
-        )
-        .expect("headers");
+        let device = &burn_flex::FlexDevice;
+        let mut weights =
+            Weights::<burn_flex::Flex>::open(folder.path(), "vae", "model", device, Precision::F32)
+                .expect("headers");
         let wanted =
             Wanted { name: "a.weight".into(), shape: vec![count], is_used: true, stack: None };
         weights.expect(&[wanted]).expect("it is there");

@@ -11,9 +11,9 @@ use atelier_diffusion::{
     AnyPipeline, BackendChoice, LoadSettings, ModelSource, Precision, PrecisionChoice, Request,
     Watch, synthetic,
 };
-use burn::backend::cuda::Cuda;
-use burn::backend::flex::{Flex, FlexDevice};
-use burn::tensor::Tensor;
+use burn_cuda::Cuda;
+use burn_flex::{Flex, FlexDevice};
+use burn_tensor::Tensor;
 use safetensors::{Dtype, tensor::TensorView};
 
 use super::{assert_same_image, device, exact, random, sent};

@@ -23,9 +23,9 @@ use atelier_diffusion::{
     AnyPipeline, BackendChoice, LoadSettings, ModelSource, Precision, PrecisionChoice, Request,
     synthetic,
 };
-use burn::backend::cuda::{Cuda, CudaDevice};
-use burn::backend::flex::{Flex, FlexDevice};
-use burn::tensor::{DType, Tensor, TensorData};
+use burn_cuda::{Cuda, CudaDevice};
+use burn_flex::{Flex, FlexDevice};
+use burn_tensor::{DType, Tensor, TensorData};
 use cubek::matmul::definition::{MatmulElems, MatmulGlobalElems};
 use cubek::matmul::launch::{Strategy, launch_ref};
 use cubek::std::InputBinding;

@@ -4,8 +4,8 @@ use atelier_diffusion::kernels::Kernels;
 use atelier_diffusion::noise::{Purpose, normal};
 use atelier_diffusion::weights::Encoding::{self, *};
 use atelier_diffusion::weights::{PackedMatrix, Scales};
-use burn::backend::cuda::{Cuda, CudaDevice};
-use burn::tensor::{DType, Tensor, TensorData};
+use burn_cuda::{Cuda, CudaDevice};
+use burn_tensor::{DType, Tensor, TensorData};
 use half::bf16;
 
 use super::device;

@@ -13,7 +13,7 @@ use atelier_diffusion::weights::Weights;
 use atelier_diffusion::{
     AnyPipeline, BackendChoice, LoadSettings, Placement, Precision, Request, Watch,
 };
-use burn::backend::cuda::Cuda;
+use burn_cuda::Cuda;
 
 use super::device;
 

@@ -3,7 +3,7 @@
 use atelier_diffusion::autoencoder::Striping;
 use atelier_diffusion::tap::{Tap, values};
 use atelier_diffusion::{LoadOptions, Pipeline, Placement, Precision, Watch};
-use burn::backend::cuda::Cuda;
+use burn_cuda::Cuda;
 
 use crate::{device, random};
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::support::{golden, golden_model, request};
 use atelier_diffusion::noise::{Purpose, normal};
 use atelier_diffusion::{AnyPipeline, BackendChoice, Pipeline, Request, Run};
-use burn::backend::flex::Flex;
+use burn_flex::Flex;
 
 /// Large enough that products, convolutions and norms are split over threads.
 fn large() -> Request {

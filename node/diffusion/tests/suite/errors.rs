@@ -3,7 +3,7 @@
 use crate::support::{Copy, golden_model, request};
 use atelier_diffusion::request::PROMPT_BYTES_MAX;
 use atelier_diffusion::{Pipeline, Request, RequestError, StepError};
-use burn::backend::flex::Flex;
+use burn_flex::Flex;
 use serde_json::json;
 
 /// Checks that the refusal of a damaged copy names each of `parts`.

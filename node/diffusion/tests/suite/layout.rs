@@ -8,7 +8,7 @@ use atelier_diffusion::synthetic;
 use atelier_diffusion::text_encoder::Qwen3Model;
 use atelier_diffusion::transformer::ZImageTransformer2DModel;
 use atelier_diffusion::weights::{Precision, Wanted, Weights};
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 use md5::{Digest, Md5};
 use serde_json::{Value, json};
 use tempfile::TempDir;

@@ -12,7 +12,7 @@ use atelier_diffusion::{
     Image, LoadError, LoadOptions, LoadProgress, MemoryPlan, Pipeline, Placement, Precision,
     Request, RequestError, Source, Watch,
 };
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 use sha2::{Digest, Sha256};
 
 fn load_with(directory: &Path, options: LoadOptions) -> Result<Pipeline<Flex>, LoadError> {

@@ -9,7 +9,7 @@ mod trainers;
 use crate::support::{Stored, draw, golden, golden_model, request};
 use atelier_diffusion::lora::{Lora, LoraError};
 use atelier_diffusion::{LoadOptions, Pipeline, Precision, Request, RequestError, Watch};
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 use safetensors::Dtype;
 
 /// One of the golden set, which changes the caption's refiner as well as the main layers.

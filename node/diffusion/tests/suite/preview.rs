@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use atelier_diffusion::{Image, Pipeline, Request, Sampler, Upscale};
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 
 use crate::runs::{sampled_by, toy};
 use crate::support::load;

@@ -6,7 +6,7 @@ use atelier_diffusion::noise::{Purpose, normal};
 use atelier_diffusion::pipeline::Start;
 use atelier_diffusion::run::Guidance;
 use atelier_diffusion::{GuidanceRequest, Image, Mask, Pipeline, Request, RequestError, Source};
-use burn::backend::flex::Flex;
+use burn_flex::Flex;
 
 const STEPS: u32 = 5;
 

@@ -8,7 +8,7 @@ use atelier_diffusion::{
     AnyRun, Control, Image, LoadOptions, Mask, Options, Pipeline, Placement, Precision, Request,
     Sampler, Source, Watch,
 };
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 use tempfile::TempDir;
 
 use crate::support::{golden_model, request};

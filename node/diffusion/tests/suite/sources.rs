@@ -7,7 +7,7 @@ use atelier_diffusion::synthetic::{self, Quantization, Recipe};
 use atelier_diffusion::{
     LoadError, LoadOptions, ModelPaths, ModelSource, Pipeline, Precision, SourceError, Watch,
 };
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use tempfile::TempDir;

@@ -8,8 +8,8 @@ use atelier_diffusion::weights::Weights;
 use atelier_diffusion::{
     Image, MemoryPlan, Options, Pipeline, Placement, Precision, Request, synthetic,
 };
-use burn::backend::flex::{Flex, FlexDevice};
-use burn::tensor::{Tensor, TensorData};
+use burn_flex::{Flex, FlexDevice};
+use burn_tensor::{Tensor, TensorData};
 
 use crate::runs::{load_within, toy};
 use crate::support::load;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use atelier_diffusion::{LoadError, Pipeline, Request};
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 use safetensors::tensor::TensorView;
 use safetensors::{Dtype, SafeTensors};
 use tempfile::TempDir;

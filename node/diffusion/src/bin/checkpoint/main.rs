@@ -15,7 +15,7 @@ use atelier_diffusion::synthetic::{
 use atelier_diffusion::{
     LoadOptions, LoadProgress, MemoryPlan, ModelSource, Pipeline, Placement, Precision, Watch,
 };
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 /// Works on model directories in the layout of Z-Image.

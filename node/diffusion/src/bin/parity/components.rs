@@ -7,7 +7,7 @@ use atelier_diffusion::pipeline::Pipeline;
 use atelier_diffusion::tap::{Tap, values};
 use atelier_diffusion::tokenizer::PROMPT_TOKENS_MAX;
 use atelier_diffusion::transformer::{RefinedCaption, caption_positions, image_positions};
-use burn::tensor::Tensor;
+use burn_tensor::Tensor;
 use safetensors::Dtype;
 use serde_json::{Value, json};
 

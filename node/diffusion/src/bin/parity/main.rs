@@ -20,7 +20,7 @@ use anyhow::{Context, Result, bail};
 use atelier_diffusion::kernels::Kernels;
 use atelier_diffusion::weights::Precision;
 use atelier_diffusion::{LoadOptions, Pipeline, Watch};
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 
 use golden::{Report, Set};
 
@@ -31,9 +31,7 @@ fn main() -> ExitCode {
         [golden, out] => check::<Flex>(Path::new(golden), Path::new(out), &FlexDevice),
         #[cfg(feature = "cuda")]
         [golden, out, "cuda"] => match atelier_diffusion::backend::Card::first() {
-            Ok(card) => {
-                check::<burn::backend::cuda::Cuda>(Path::new(golden), Path::new(out), &card.device)
-            }
+            Ok(card) => check::<burn_cuda::Cuda>(Path::new(golden), Path::new(out), &card.device),
             Err(reason) => Err(anyhow::anyhow!(reason)),
         },
         _ => {

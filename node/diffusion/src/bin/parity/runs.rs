@@ -190,6 +190,6 @@ pub(crate) fn bf16<B: Kernels>(pipeline: &Pipeline<B>, set: &Set, file: &mut Fil
     Ok(())
 }
 
-fn file_values<B: Kernels>(x: &burn::tensor::Tensor<B, 4>) -> Vec<f32> {
+fn file_values<B: Kernels>(x: &burn_tensor::Tensor<B, 4>) -> Vec<f32> {
     atelier_diffusion::tap::values(x.clone())
 }

@@ -9,8 +9,8 @@
 //!
 //! Source: Dao, *FlashAttention-2* (2023), algorithm 1; PTX ISA, "Matrix fragments for mma.m16n8k16".
 
-use burn::backend::cuda::Cuda;
-use burn::tensor::{DType, Tensor, activation};
+use burn_cuda::Cuda;
+use burn_tensor::{DType, Tensor, activation};
 use cubecl::cmma::{MatrixIdent, MmaDefinition};
 use cubecl::prelude::*;
 use half::bf16;

@@ -5,9 +5,9 @@
 //! that with the real cuDNN. All operands are views of one buffer of known values, and some results
 //! in three rows are computed again on the host.
 
-use burn::backend::cuda::{Cuda, CudaDevice};
-use burn::tensor::ops::ConvOptions;
-use burn::tensor::{DType, Tensor};
+use burn_cuda::{Cuda, CudaDevice};
+use burn_tensor::ops::ConvOptions;
+use burn_tensor::{DType, Tensor};
 use half::bf16;
 
 use super::attention::by_items;

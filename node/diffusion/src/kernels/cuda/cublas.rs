@@ -6,8 +6,8 @@
 
 use std::ffi::{c_int, c_void};
 
-use burn::backend::cuda::Cuda;
-use burn::tensor::{DType, Tensor};
+use burn_cuda::Cuda;
+use burn_tensor::{DType, Tensor};
 use cudarc::cublas::result::{self, CublasError};
 use cudarc::cublas::sys::cublasComputeType_t::{CUBLAS_COMPUTE_32F, CUBLAS_COMPUTE_32I};
 use cudarc::cublas::sys::cublasGemmAlgo_t::CUBLAS_GEMM_DFALT;

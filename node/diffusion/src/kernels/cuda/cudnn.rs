@@ -14,9 +14,9 @@ mod plans;
 use std::ffi::c_void;
 use std::ptr::null_mut;
 
-use burn::backend::cuda::Cuda;
-use burn::tensor::ops::ConvOptions;
-use burn::tensor::{DType, Tensor};
+use burn_cuda::Cuda;
+use burn_tensor::ops::ConvOptions;
+use burn_tensor::{DType, Tensor};
 use cudarc::cudnn::result::CudnnError;
 use cudarc::cudnn::sys::{self, cudnnHandle_t};
 

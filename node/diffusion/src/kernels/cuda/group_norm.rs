@@ -6,8 +6,8 @@
 //!
 //! Source: Welford (1962) within a stripe; Chan, Golub and LeVeque (1979) to join them.
 
-use burn::backend::cuda::Cuda;
-use burn::tensor::{DType, Tensor};
+use burn_cuda::Cuda;
+use burn_tensor::{DType, Tensor};
 use cubecl::prelude::*;
 
 use super::rows::{activated, thread};

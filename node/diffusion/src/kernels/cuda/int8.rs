@@ -15,8 +15,8 @@ mod quantize;
 
 use std::ops::Range;
 
-use burn::backend::cuda::{Cuda, CudaDevice};
-use burn::tensor::{DType, Tensor, TensorData};
+use burn_cuda::{Cuda, CudaDevice};
+use burn_tensor::{DType, Tensor, TensorData};
 
 use self::quantize::Quantized;
 use super::matrix::{Matrix, Operand, buffer, some_rows};

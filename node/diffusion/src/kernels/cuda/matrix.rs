@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
-use burn::backend::cuda::{Cuda, CudaDevice};
-use burn::tensor::{DType, Tensor};
+use burn_cuda::{Cuda, CudaDevice};
+use burn_tensor::{DType, Tensor};
 use cubecl::Runtime;
 use cubecl::cuda::CudaRuntime;
 

@@ -4,8 +4,8 @@
 
 use std::ops::Range;
 
-use burn::backend::cuda::Cuda;
-use burn::tensor::Tensor;
+use burn_cuda::Cuda;
+use burn_tensor::Tensor;
 use cubecl::cuda::CudaRuntime;
 use cubecl::prelude::*;
 use half::bf16;

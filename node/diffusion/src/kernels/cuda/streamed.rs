@@ -8,9 +8,9 @@ use std::path::Path;
 use std::slice;
 use std::sync::{Arc, Mutex, Once, PoisonError};
 
-use burn::backend::cuda::CudaDevice;
-use burn::tensor::DType;
 use burn_cubecl::ops::numeric::empty_device_contiguous_dtype;
+use burn_cuda::CudaDevice;
+use burn_tensor::DType;
 use cubecl::Runtime;
 use cubecl::client::ComputeClient;
 use cubecl::cuda::CudaRuntime;

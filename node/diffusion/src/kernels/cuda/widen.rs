@@ -6,8 +6,8 @@
 //!
 //! Source: the block layouts of GGUF, as `gguf/quants.py` in llama.cpp reads them.
 
-use burn::backend::cuda::CudaDevice;
-use burn::tensor::{DType, TensorData};
+use burn_cuda::CudaDevice;
+use burn_tensor::{DType, TensorData};
 use cubecl::prelude::*;
 use cubecl::server::Handle;
 use half::{bf16, f16};

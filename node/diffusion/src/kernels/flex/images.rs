@@ -3,8 +3,8 @@
 //! A row of a result has the same bits in whichever strip it is computed, if strips begin at
 //! multiples of four rows, as Winograd's tiles do.
 
-use burn::backend::flex::Flex;
-use burn::tensor::Tensor;
+use burn_flex::Flex;
+use burn_tensor::Tensor;
 use rayon::prelude::*;
 
 use super::convolution::{self, Convolution};

@@ -4,8 +4,8 @@ use super::*;
 use crate::kernels::Then;
 use crate::noise::{Purpose, normal};
 use crate::tap::values;
-use burn::backend::flex::FlexDevice;
-use burn::tensor::TensorData;
+use burn_flex::FlexDevice;
+use burn_tensor::TensorData;
 
 fn random<const D: usize>(seed: u64, shape: [usize; D]) -> Tensor<Flex, D> {
     let drawn = normal(seed, 0, Purpose::Latents, shape.iter().product());

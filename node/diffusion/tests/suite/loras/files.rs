@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use atelier_diffusion::Pipeline;
 use atelier_diffusion::lora::{Lora, LoraError};
 use atelier_diffusion::noise::{Purpose, normal};
-use burn::backend::flex::Flex;
+use burn_flex::Flex;
 use half::bf16;
 use safetensors::Dtype;
 use safetensors::tensor::TensorView;

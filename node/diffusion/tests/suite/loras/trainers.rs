@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use atelier_diffusion::lora::Lora;
 use atelier_diffusion::{LoadOptions, Pipeline, Placement, Precision, Watch};
-use burn::backend::flex::{Flex, FlexDevice};
+use burn_flex::{Flex, FlexDevice};
 use safetensors::Dtype;
 
 use super::files::{Matrix, assert_generates, file, linear_layers, merged_image, parse, scalar};

@@ -3,8 +3,8 @@
 //! Integer sums are exact, so the GPU must give the bits of the host: cuBLAS at the shapes of a
 //! 1024×1024 job, and the row kernels at the published model's widths.
 
-use burn::backend::cuda::{Cuda, CudaDevice};
-use burn::tensor::{DType, Tensor, TensorData};
+use burn_cuda::{Cuda, CudaDevice};
+use burn_tensor::{DType, Tensor, TensorData};
 use half::bf16;
 
 use super::super::checks::{HEAD_DIM, PERIOD, PRODUCTS, TOKENS, repeated, sampled};

@@ -3,9 +3,9 @@
 //! A block takes one token and keeps it in registers, because its scale is known only at the end. A
 //! lane holds eight neighbouring values, so a warp holds a whole group of the rotation.
 
-use burn::backend::cuda::Cuda;
-use burn::tensor::{DType, Tensor};
 use burn_cubecl::ops::numeric::empty_device_contiguous_dtype;
+use burn_cuda::Cuda;
+use burn_tensor::{DType, Tensor};
 use cubecl::prelude::*;
 use half::bf16;
 
