@@ -12,6 +12,7 @@ use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
 use crate::fleet::WaitingReason;
+use crate::history::LeaseRecord;
 use crate::service::{ATELIER, AtelierClient};
 use crate::types::{Job, JobId, Phase, Warning};
 use crate::webhooks::WebhookInfo;
@@ -85,6 +86,12 @@ impl JobInfo {
     /// A watch has no event for a change of this alone; [`Client::job_info`] reads the current one.
     pub fn waiting_reason(&self) -> Option<WaitingReason> {
         WaitingReason::of(&self.wire.waiting_reason)
+    }
+
+    /// Returns its last eight leases, oldest first; none while its first lease runs, or if that has
+    /// ended the job.
+    pub fn lease_history(&self) -> Vec<LeaseRecord> {
+        self.wire.lease_history.iter().map(LeaseRecord::new).collect()
     }
 
     /// Returns the code of its failure, if that has one: `deadline_missed`.

@@ -51,6 +51,7 @@ mod error;
 mod fleet;
 mod generate;
 mod hand_over;
+mod history;
 mod imports;
 mod inventory;
 mod job_info;
@@ -101,6 +102,7 @@ pub use error::{ArtifactError, ConnectError, Denial, Error, GenerateError, Tried
 pub use fleet::{FLEET_LEVEL, Scaling, Usage, UsageQuery, UsageRow, WaitingReason};
 pub use generate::Image;
 pub use hand_over::{HandOverProgress, MemberRemoval};
+pub use history::{ClusterEvent, LeaseRecord};
 pub use imports::ImportedParameters;
 pub use inventory::{CopyCondition, Inventory, InventoryItem, InventoryScope};
 pub use job_info::{JobInfo, JobInfoPage};

@@ -24,5 +24,7 @@ pub const WORKER_KEY: &str = "atelier-worker-key";
 pub const WORKER: &str = "atelier-worker";
 /// On `ListKeys`, with any value: also list the keys of workers, whose role 0.2.0 cannot parse.
 pub const WITH_WORKER_KEYS: &str = "atelier-with-worker-keys";
+/// On `Status`, with any value: include the cluster's events.
+pub const WITH_EVENTS: &str = "atelier-with-events";
 /// On `ListMembers` and `Status`, with any value: leave out the ephemeral workers.
 pub const WITHOUT_WORKERS: &str = "atelier-without-workers";

@@ -81,7 +81,9 @@ impl Names {
             | Command::TooLarge(it, _) => {
                 Asked::Fail { job: self.number(it.job), token: it.token.0, permanent: it.permanent }
             }
-            Command::Decline(job, token) | Command::Defer(Fail { job, token, .. }, _) => {
+            Command::Decline(job, token)
+            | Command::Defer(Fail { job, token, .. }, _)
+            | Command::LoseLease(Fail { job, token, .. }) => {
                 Asked::Revoke { job: self.number(*job), token: token.0 }
             }
             Command::Revoke(it) => Asked::Revoke { job: self.number(it.job), token: it.token.0 },

@@ -9,7 +9,7 @@ use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::cli::auth::args::{AuthArgs, KeyArgs};
 use crate::cli::backup::args::BackupArgs;
 use crate::cli::bench::BenchArgs;
-use crate::cli::cluster::args::{ClusterArgs, ClusterCommand};
+use crate::cli::cluster::args::{ClusterArgs, ClusterCommand, StatusArgs};
 use crate::cli::config::args::ConfigArgs;
 use crate::cli::connection::args::Connection;
 use crate::cli::contexts::args::ContextArgs;
@@ -25,7 +25,7 @@ use crate::cli::lora::args::LoraArgs;
 use crate::cli::manual::{CompletionsArgs, ManArgs};
 use crate::cli::member::args::{MemberArgs, MemberCommand};
 use crate::cli::model::args::{ModelArgs, ModelCommand};
-use crate::cli::output::format::{Format, OutputArgs};
+use crate::cli::output::format::Format;
 use crate::cli::pool::{PoolArgs, PoolCommand};
 use crate::cli::queue::args::{QueueArgs, QueueCommand};
 use crate::cli::region::args::{RegionArgs, RegionCommand};
@@ -132,7 +132,7 @@ impl Args {
             Command::Usage(args) => args.output.output,
             Command::Erase(args) => args.output.output,
             Command::Config(args) => args.output.output,
-            Command::Status(args) => args.output,
+            Command::Status(args) => args.output.output,
             Command::Top(args) => args.output.output,
             Command::Bench(args) => args.output.output,
             Command::Cluster(args) => args.output.output,
@@ -179,7 +179,7 @@ pub(crate) enum Command {
     /// Show, change and revert cluster settings, and read the audit log
     Config(ConfigArgs),
     /// Show the status of every node
-    Status(OutputArgs),
+    Status(StatusArgs),
     /// Show a live view of members, queue and running jobs
     Top(TopArgs),
     /// Initialise, verify, back up or recover a cluster, or transfer leadership

@@ -143,6 +143,7 @@ async fn once(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Usage(args) => usage::run(context, args).await,
         Command::Erase(args) => erase::run(context, args).await,
         Command::Config(args) => config::run(context, args.command).await,
+        Command::Status(args) if args.events => cluster::events::run(context).await,
         Command::Status(_) => status::run(context, false).await,
         Command::Cluster(args) => cluster::run(context, args.command).await,
         Command::Backup(args) => backup::run(context, args.command).await,

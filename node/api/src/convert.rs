@@ -3,6 +3,7 @@
 //! Owns the validation of everything a client may send, and the shapes of everything it gets. It
 //! must not decide anything that needs a clock, a leader or a socket.
 
+pub(crate) mod history;
 mod list;
 mod pools;
 mod queue;
@@ -336,6 +337,7 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
         webhook_state: String::new(),
         webhook_error: String::new(),
         objects: Vec::new(),
+        lease_history: Vec::new(),
         archive: i32::from(match job.archive {
             Archive::NotKept => wire::ArchiveState::Unspecified,
             Archive::Pending => wire::ArchiveState::Pending,
@@ -348,6 +350,7 @@ pub(crate) fn job(job: &Job, position: u64) -> wire::Job {
 pub(crate) fn job_in(state: &State, found: &Job, position: u64) -> wire::Job {
     let mut job = with_webhook(state, found, with_defaults(state, job(found, position)));
     job.engine_ms = state.engine_ms(found.id());
+    job.lease_history = history::leases(state, found.id());
 
     let Some(reason) = state.waiting_reason(found) else { return job };
     job.waiting_reason = reason.code().to_owned();

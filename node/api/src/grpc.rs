@@ -18,7 +18,7 @@ use crate::{Gateway, JobEvents, Listed, Principal, RequestContext, Trace, WatchU
 use atelier_auth::{Identity, Permission};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;
-use atelier_proto::metadata::{STALE, WITHOUT_WORKERS};
+use atelier_proto::metadata::{STALE, WITH_EVENTS, WITHOUT_WORKERS};
 use atelier_state::CancelCause;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryFutureExt};
@@ -133,10 +133,12 @@ impl Atelier for Gateway {
         &self,
         request: Request<wire::StatusRequest>,
     ) -> Result<Response<wire::StatusReply>, Status> {
-        self.members
-            .read_status_of(&self.context_of(&request), roster_of(&request))
-            .await
-            .map(Response::new)
+        let context = self.context_of(&request);
+        let mut status = self.members.read_status_of(&context, roster_of(&request)).await?;
+        if request.metadata().contains_key(WITH_EVENTS) {
+            self.members.add_events(&mut status);
+        }
+        Ok(Response::new(status))
     }
 
     async fn list_members(

@@ -16,8 +16,9 @@ use atelier_ports::{Clock, Entropy};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::peer::v1::{RelayAttach, RelayTicket};
 use atelier_proto::rpc;
+use atelier_state::ending::Ending;
 use atelier_state::limits::PRIORITY_DEFAULT;
-use atelier_state::{Command, FencingToken, JobId, LogIndex, Submit, features};
+use atelier_state::{FencingToken, JobId, LogIndex, Submit, features};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use prost::Message;
@@ -146,7 +147,7 @@ impl Served {
         let workers = state.nodes_of(Some(model));
         let has_other = workers.filter(|(id, _)| !state.is_declined(job, *id)).count() > 1;
         if has_other && state.features() >= features::SERVED_ROUTING {
-            let command = Command::Decline(job, FencingToken(token));
+            let command = Ending::Declined(job, FencingToken(token)).command_in(&state);
             if let Err(error) = self.proposer.propose_within(command, COMMIT_MAX).await {
                 tracing::debug!(%job, %error, "cannot decline a worker");
             }

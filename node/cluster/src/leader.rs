@@ -45,7 +45,10 @@ use crate::liveness::{Liveness, LivenessTable};
 use crate::traces::Tracer;
 use atelier_ports::view::ViewHandle;
 use atelier_ports::{Clock, Log, ProposeError, RaftStatus};
+use atelier_state::history::HistoryChange;
+use atelier_state::limits::ENTRY_COMMANDS_MAX;
 use atelier_state::{Command, Job};
+use atelier_state::{State, features};
 use expiry::Expiry;
 use report::MemberLog;
 use std::collections::BTreeSet;
@@ -270,7 +273,7 @@ impl Leader {
             self.leadership.as_mut().expect("this node leads");
         members.update(at.now, status, &liveness);
 
-        let commands = if is_full {
+        let mut commands = if is_full {
             if !status.quorum_acked {
                 // No node serves workers now, so missing heartbeats say nothing about them.
                 deciders.expiry = Expiry::default();
@@ -288,6 +291,7 @@ impl Leader {
             deciders.serve_queue(at, &view, &liveness)
         };
         self.log.trust(deciders.scheduler.trusted());
+        commands.extend(date(&commands, status, &view.state, at.wall_ms));
 
         let revoked = match self.tracer.is_heard() {
             true => report::revoked(&commands, &view.state, &liveness),
@@ -342,6 +346,22 @@ impl Leader {
         let is_agreed = self.liveness.time().is_agreed();
         Moment { now: self.clock.now(), wall_ms: self.clock.wall_ms(), is_agreed }
     }
+}
+
+/// Returns the command that dates the history, if the state or a round's commands need it. After a
+/// round that fills its entry, the next one has it.
+fn date(round: &[Command], status: &RaftStatus, state: &State, at_ms: u64) -> Option<Command> {
+    let needs_date = |command: &Command| match command {
+        Command::Assign(assign) => {
+            state.job(assign.job).is_some_and(|it| !it.submit.is_transient())
+        }
+        _ => command.ending().is_some(),
+    };
+    let is_due = state.awaits_date(status.term)
+        || (state.features() >= features::RECORDED_FACTS && round.iter().any(needs_date));
+
+    let change = HistoryChange::Date { leader: status.node, term: status.term, at_ms };
+    (is_due && round.len() < ENTRY_COMMANDS_MAX).then_some(Command::ChangeHistory(change))
 }
 
 /// Returns the least time between a full round that has decided these commands and the next one.

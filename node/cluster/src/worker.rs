@@ -38,6 +38,7 @@ mod space;
 mod uploads;
 mod verdict;
 
+pub(crate) use delivery::run_probe;
 pub use health::AcceptTimes;
 pub use link::{LeaseKey, LeaseLink, Link, Progress, Signs};
 pub(crate) use member::MemberLink;

@@ -5,8 +5,8 @@
 
 use super::records::{author_from_proto, author_to_proto, change_from_proto, change_to_proto};
 use super::{
-    COMMAND_FORMAT, DecodeError, array, auth, check_format, cluster, fleet, pools, regions,
-    registry, webhooks,
+    COMMAND_FORMAT, DecodeError, array, auth, check_format, cluster, fleet, history, pools,
+    regions, registry, webhooks,
 };
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
@@ -128,6 +128,8 @@ fn level_14_to_proto(command: &Command) -> Kind {
         Command::FailExternal(fail) => Kind::FailExternal(fail_to_proto(fail)),
         Command::EndAttempt(fail, cause) => Kind::EndAttempt(failure_to_proto(fail, *cause)),
         Command::Defer(fail, cause) => Kind::Defer(failure_to_proto(fail, *cause)),
+        Command::LoseLease(fail) => Kind::LoseLease(fail_to_proto(fail)),
+        Command::ChangeHistory(change) => history::change_to_proto(*change),
         &Command::TooLarge(ref fail, missing_bytes) => {
             Kind::TooLarge(pb::TooLarge { fail: Some(fail_to_proto(fail)), missing_bytes })
         }
@@ -308,11 +310,6 @@ fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
             let caller = auth::caller_from_proto(outer.caller)?;
             Command::OnBehalfOf(caller, Box::new(command_from_proto(*command)?))
         }
-        Kind::Identified(outer) => {
-            let command = outer.command.ok_or_else(|| DecodeError::missing("command"))?;
-            let id = crate::requests::id_from_proto(outer.id)?;
-            Command::Identified(id, Box::new(command_from_proto(*command)?))
-        }
         Kind::JoinFleet(pb::JoinFleet { address, region, nonce }) => {
             Command::ChangeFleet(FleetChange::Join { address, region, nonce })
         }
@@ -341,7 +338,21 @@ fn level_14_from_proto(kind: Kind) -> Result<Command, DecodeError> {
         }
         Kind::WithWebhook(outer) => webhooks::submit_from_proto(*outer)?,
         Kind::SetDelivery(set) => webhooks::set_from_proto(&set)?,
-        later => Command::pools(pools::change_from_proto(later)?),
+        later => level_27_from_proto(later)?,
+    })
+}
+
+fn level_27_from_proto(kind: Kind) -> Result<Command, DecodeError> {
+    Ok(match kind {
+        Kind::Identified(outer) => {
+            let command = outer.command.ok_or_else(|| DecodeError::missing("command"))?;
+            let id = crate::requests::id_from_proto(outer.id)?;
+            Command::Identified(id, Box::new(command_from_proto(*command)?))
+        }
+        Kind::LoseLease(fail) => Command::LoseLease(fail_from_proto(fail)?),
+        Kind::DateHistory(date) => history::date_from_proto(date),
+        Kind::ResumeLease(resume) => history::resume_from_proto(&resume)?,
+        other => Command::pools(pools::change_from_proto(other)?),
     })
 }
 

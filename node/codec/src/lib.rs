@@ -14,6 +14,7 @@ pub mod cluster;
 pub mod command;
 pub mod erasure;
 pub mod fleet;
+pub mod history;
 pub mod part;
 pub mod pools;
 pub mod records;

@@ -75,6 +75,7 @@ fn lease_to_proto(lease: &LeasedJob) -> pb::LeasedJob {
         model: lease.model.as_deref().map(str::to_owned),
         on_candidate: lease.is_on_candidate,
         last_attempt: lease.is_last_attempt,
+        deferrals: lease.deferrals,
     }
 }
 
@@ -86,6 +87,7 @@ fn lease_from_proto(wire: pb::LeasedJob) -> Result<LeasedJob, DecodeError> {
     (lease.traceparent, lease.tracestate) = (wire.traceparent, wire.tracestate);
     (lease.model, lease.is_on_candidate) = (wire.model.map(Arc::from), wire.on_candidate);
     lease.is_last_attempt = wire.last_attempt;
+    lease.deferrals = wire.deferrals;
     Ok(lease)
 }
 

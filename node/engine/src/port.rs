@@ -13,9 +13,9 @@ mod delivery;
 mod work_error;
 
 pub use delivery::Delivery;
-pub(crate) use work_error::KILLED_FROM_OUTSIDE;
-pub use work_error::WorkError;
+pub use work_error::{Symptom, WorkError};
 
+use crate::legacy;
 use crate::model_files::ModelFiles;
 use crate::pool::PoolRole;
 use atelier_state::lease::FencingToken;
@@ -24,8 +24,6 @@ use atelier_state::{Digest, Warning};
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
-use std::any::{TypeId, type_name};
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
@@ -33,27 +31,22 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-/// Events that wait for their reader. Filled by the engine; at the brim the newest is dropped, for
-/// progress is for display only, and a lost checkpoint costs some steps.
+/// Events that wait for their reader. The engine fills the channel, and drops the newest event when it
+/// is full: progress is only displayed, and a lost checkpoint costs a few steps.
 pub const ENGINE_EVENTS_MAX: usize = 64;
 
-/// Bytes of a preview. Filled by the engine, whose previews of 128 x 128 pixels are below it whatever
-/// they show; a longer one is dropped where it enters, and its step is told without.
+/// Bytes of a preview. One of 128 x 128 pixels is always smaller. A larger one is dropped, and its
+/// step is reported without it.
 pub const PREVIEW_BYTES_MAX: usize = 64 * 1024;
 
 /// The stage of the only step that a served model's engine reports. Its `steps` are the tokens of the
 /// whole response.
 pub const TOKENS_STAGE: &str = "tokens";
 
-thread_local! {
-    /// The last engine type that used the default [`Engine::draw`] on this thread. Never reset,
-    /// because it stays true of that type.
-    static WITHOUT_DRAW: Cell<Option<TypeId>> = const { Cell::new(None) };
-}
-
 /// Runs jobs. Work beyond its capacity waits.
 ///
-/// An implementation must define [`Engine::run`]; otherwise it returns [`EngineError::Failed`].
+/// A worker calls only [`Engine::deliver`]. An implementation defines [`Engine::run`], and the longer
+/// forms if it has more to report. Without any of them, its work fails with [`EngineError::Failed`].
 pub trait Engine: Send + Sync + 'static {
     /// Runs one piece of work.
     ///
@@ -72,12 +65,7 @@ pub trait Engine: Send + Sync + 'static {
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
-        if WITHOUT_DRAW.get() == Some(TypeId::of::<Self>()) {
-            let text =
-                format!("{} cannot run work; implement `Engine::run` for it", type_name::<Self>());
-            return Box::pin(std::future::ready(Err(EngineError::Failed(text))));
-        }
-        self.draw(work, events, stop)
+        legacy::draw::run(self, work, events, stop)
     }
 
     /// As [`Engine::run`], with the cause of a failure.
@@ -94,7 +82,7 @@ pub trait Engine: Send + Sync + 'static {
     }
 
     /// As [`Engine::attempt`], for an engine that stores outputs while it works, or that deletes
-    /// its own copies afterwards. A node calls this one for the jobs of a pool.
+    /// its own copies afterwards.
     fn deliver(
         &self,
         work: Work,
@@ -113,8 +101,7 @@ pub trait Engine: Send + Sync + 'static {
         events: mpsc::Sender<EngineEvent>,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
-        WITHOUT_DRAW.set(Some(TypeId::of::<Self>()));
-        self.run(work, events, stop)
+        legacy::draw::draw(self, work, events, stop)
     }
 
     /// Tests an engine that has no image model of its own, after work has failed on it. The failure
@@ -134,12 +121,12 @@ pub trait Engine: Send + Sync + 'static {
     /// Reports whether it can run work, now and whenever any of its engines changes.
     fn ready(&self) -> watch::Receiver<EngineState>;
 
-    /// Tells how each of the engines stands that it is made of, always in the same order.
+    /// Returns the state of each engine that it consists of, always in the same order.
     fn engines(&self) -> Vec<EngineState> {
         vec![self.ready().borrow().clone()]
     }
 
-    /// Tells at once what it takes of its machine, as far as that is known.
+    /// Returns its use of the machine without waiting, as far as that is known.
     fn vitals(&self) -> Vitals {
         Vitals::default()
     }
@@ -189,14 +176,14 @@ pub struct StoredVersion {
     pub directory: PathBuf,
 }
 
-/// What an engine takes of its machine.
+/// An engine's use of its machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Vitals {
-    /// Bytes of memory: of the cards that it draws on, else of its processes; 0 where that is not known.
+    /// Bytes of memory: of its GPUs, or else of its processes; 0 where that is not known.
     pub memory: u64,
-    /// Bytes that there are; 0 where that is not known.
+    /// Bytes of memory in total; 0 where that is not known.
     pub memory_total: u64,
-    /// Degrees Celsius of the card, the hottest of several.
+    /// The temperature of its hottest GPU.
     pub celsius: Option<i32>,
 }
 
@@ -222,7 +209,7 @@ pub struct Work {
     pub lora_paths: BTreeMap<Digest, PathBuf>,
     /// Steps between checkpoints; 0: after each step that costs more than a quarter of a second.
     pub checkpoint_steps: u32,
-    /// Where an earlier attempt stood; none: from the beginning.
+    /// An earlier attempt's checkpoint; `None` to start from the beginning.
     pub resume: Option<Resume>,
 }
 
@@ -237,15 +224,15 @@ impl fmt::Debug for Inputs {
     }
 }
 
-/// Where to go on. An engine of another class or model, and one that cannot use the latents, begins
-/// anew instead: with the first image, or with the one that was begun.
+/// A checkpoint to continue from. An engine of another class or model starts again with the first
+/// image, and one that cannot use the latents with the current image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resume {
-    /// Determinism class of the engine that was there.
+    /// The determinism class of the engine that made it.
     pub class: String,
     /// Its model.
     pub model: String,
-    /// Where it stood.
+    /// How far it had come.
     pub point: Point,
 }
 
@@ -274,29 +261,29 @@ impl fmt::Debug for Point {
 pub enum EngineEvent {
     /// A step was finished, or resumed at.
     Step(EngineStep),
-    /// Where another engine could go on.
+    /// Another engine could continue from here.
     Checkpoint(EngineCheckpoint),
 }
 
 /// A place in a piece of work with all that was finished before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EngineCheckpoint {
-    /// Who draws: only an engine of the same class and model may go on.
+    /// The engine's class. Only an engine of the same class and model may continue.
     pub class: String,
     /// Its model.
     pub model: String,
-    /// Where it stands.
+    /// How far it has come.
     pub point: Point,
-    /// The pictures that were finished since this drawing began.
+    /// The images that this attempt has finished.
     pub pictures: Vec<Output>,
 }
 
 /// One finished step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EngineStep {
-    /// `encode`, `denoise` or `decode` for pictures; the last has two steps, to pixels and to a file's bytes.
+    /// `encode`, `denoise` or `decode` for images; the last has two steps, to pixels and to a file's bytes.
     pub stage: String,
-    /// Which picture.
+    /// The index of the image.
     pub image: u32,
     /// 1..=steps.
     pub step: u32,
@@ -304,7 +291,7 @@ pub struct EngineStep {
     pub steps: u32,
     /// What this work has cost so far.
     pub spent: StageTimes,
-    /// What the picture will be.
+    /// A preview of the image.
     pub preview: Option<Preview>,
 }
 
@@ -317,19 +304,19 @@ impl EngineStep {
     }
 }
 
-/// A small picture of what a picture will be, as PNG or JPEG. For display only: never logged, kept for none
-/// but a caller who interrupts the drawing, and the newest is as good as all.
+/// A small PNG or JPEG of an unfinished image. Only the newest matters. It is never logged, and is
+/// stored only for a caller who interrupts the job.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Preview(Bytes);
 
 impl Preview {
-    /// Takes a PNG or a JPEG; none where it is empty or longer than [`PREVIEW_BYTES_MAX`].
+    /// Wraps a PNG or a JPEG; `None` if it is empty or longer than [`PREVIEW_BYTES_MAX`].
     #[must_use]
     pub fn new(png: Bytes) -> Option<Preview> {
         (1..=PREVIEW_BYTES_MAX).contains(&png.len()).then_some(Preview(png))
     }
 
-    /// Gives the PNG back; an absent preview is empty bytes.
+    /// Returns the file; an absent preview is empty bytes.
     #[must_use]
     pub fn into_bytes(preview: Option<Preview>) -> Bytes {
         preview.map_or_else(Bytes::new, |preview| preview.0)
@@ -343,7 +330,7 @@ impl fmt::Debug for Preview {
     }
 }
 
-/// Time that a piece of work has spent in each stage, all its pictures together, in microseconds.
+/// Time that a piece of work has spent in each stage, all its images together, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StageTimes {
     /// From prompt to embeddings.
@@ -436,7 +423,7 @@ pub enum EngineError {
     /// Something outside the engine ended this attempt, so it does not count against the worker.
     #[error("{0}")]
     Interrupted(String),
-    /// It was told to stop.
+    /// Its `stop` was cancelled.
     #[error("stopped")]
     Stopped,
     /// The engine has given up, so this work was never begun; give it to another.
@@ -447,68 +434,6 @@ pub enum EngineError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures_util::FutureExt;
-
-    /// Implements `Engine` with at most one of `run` and `draw`.
-    macro_rules! engine {
-        ($name:ty $(, $method:ident, $body:expr)?) => {
-            impl Engine for $name {
-                $(fn $method(
-                    &self,
-                    work: Work,
-                    events: mpsc::Sender<EngineEvent>,
-                    stop: CancellationToken,
-                ) -> BoxFuture<'_, Result<Vec<Output>, EngineError>> {
-                    $body(self, work, events, stop)
-                })?
-
-                fn ready(&self) -> watch::Receiver<EngineState> {
-                    watch::channel(EngineState::Loading { bytes: 0, total: 0 }).1
-                }
-            }
-        };
-    }
-
-    struct OnlyRun;
-    struct OnlyDraw;
-    struct Neither;
-    struct Wrapper;
-    engine!(OnlyRun, run, |_, _, _, _| async { Ok(Vec::new()) }.boxed());
-    engine!(OnlyDraw, draw, |_, _, _, _| async { Ok(Vec::new()) }.boxed());
-    engine!(Neither);
-    engine!(Wrapper, run, |_, work, events, stop| OnlyDraw.run(work, events, stop));
-
-    /// Returns the results of `run` and of `draw`.
-    fn call_both(engine: &dyn Engine) -> [Result<Vec<Output>, EngineError>; 2] {
-        let work = Work {
-            work: 1,
-            token: None,
-            kind: String::new(),
-            parameters: Bytes::new(),
-            inputs: Inputs::default(),
-            lora_paths: BTreeMap::new(),
-            checkpoint_steps: 0,
-            resume: None,
-        };
-        let (events, stop) = (mpsc::channel(1).0, CancellationToken::new());
-        [engine.run(work.clone(), events.clone(), stop.clone()), engine.draw(work, events, stop)]
-            .map(|call| call.now_or_never().expect("the call is ready"))
-    }
-
-    #[test]
-    fn an_engine_with_either_method_is_callable_through_both() {
-        for engine in [&OnlyRun as &dyn Engine, &OnlyDraw, &Wrapper] {
-            assert_eq!(call_both(engine), [Ok(Vec::new()), Ok(Vec::new())]);
-        }
-    }
-
-    #[test]
-    fn an_engine_with_neither_method_fails_with_the_remedy() {
-        for result in call_both(&Neither) {
-            let text = result.expect_err("no method is implemented").to_string();
-            assert!(text.ends_with("Neither cannot run work; implement `Engine::run` for it"));
-        }
-    }
 
     #[test]
     fn a_preview_is_neither_empty_nor_large() {

@@ -109,6 +109,7 @@ pub(super) fn cluster_routes() -> Vec<Route> {
     vec![
         get("/api/v1/cluster", cluster)
             .named("getCluster", "The members and this node's Raft status")
+            .query("events", boolean().about("Includes the cluster's last events"))
             .returns(schema_of::<Cluster>),
         get("/api/v1/queue", queue)
             .named("getQueue", "Queue statistics by priority and tenant")
@@ -279,8 +280,11 @@ async fn all_events(State(http): State<HttpState>, call: HttpRequest, query: Que
     sse::events(&http, call, &jobs, query.says("previews")).await
 }
 
-async fn cluster(State(http): State<HttpState>, call: HttpRequest) -> Answer {
-    let status = http.gateway.members.read_status(&call.context()).await?;
+async fn cluster(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
+    let mut status = http.gateway.members.read_status(&call.context()).await?;
+    if query.says("events") {
+        http.gateway.members.add_events(&mut status);
+    }
     let takes = takes(&http, &call, status.features).await;
     Ok(ok(&Cluster::new(&status, &http.gateway.models.active_model(), takes)))
 }

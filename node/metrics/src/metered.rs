@@ -53,7 +53,10 @@ impl Engine for MeteredEngine {
         stop: CancellationToken,
         delivery: Arc<dyn atelier_engine::port::Delivery>,
     ) -> BoxFuture<'_, Result<Vec<Output>, WorkError>> {
-        self.inner.deliver(request, events, stop, delivery)
+        match self.inner.pool() {
+            Some(_) => self.inner.deliver(request, events, stop, delivery),
+            None => self.attempt(request, events, stop),
+        }
     }
 
     fn attempt(

@@ -7,7 +7,7 @@
 
 use super::types::Commands;
 use atelier_ports::view::ViewHandle;
-use atelier_state::{Assign, Command, Fail, JobId, NodeId, Revoke, State, place_at_once};
+use atelier_state::{Assign, Command, JobId, NodeId, State, place_at_once};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -61,19 +61,14 @@ impl AtOnce {
             match command.action() {
                 Command::Submit(it) => queues.entry(it.queue.clone()).or_default().push(it.job),
                 Command::Assign(assign) => *effect.given.entry(assign.node).or_default() += 1,
-                Command::Fail(Fail { job, .. })
-                | Command::FailExternal(Fail { job, .. })
-                | Command::EndAttempt(Fail { job, .. }, _)
-                | Command::TooLarge(Fail { job, .. }, _)
-                | Command::Defer(Fail { job, .. }, _)
-                | Command::Decline(job, _)
-                | Command::Revoke(Revoke { job, .. }) => {
-                    effect.note_requeued(state, *job);
-                }
                 Command::Release(release) => {
                     release.jobs.iter().for_each(|job| effect.note_requeued(state, *job));
                 }
-                _ => {}
+                other => {
+                    if let Some(ending) = other.ending() {
+                        effect.note_requeued(state, ending.lease().0);
+                    }
+                }
             }
         }
         let (mut assigns, most) = (Vec::new(), room.commands.min(room.bytes / ASSIGN_BYTES));

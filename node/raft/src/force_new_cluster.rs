@@ -7,6 +7,7 @@ use atelier_ports::Batch;
 use atelier_state::capacity::AWAITED_WORKER;
 use atelier_state::cluster::ClusterChange;
 use atelier_state::command::{RemoveNode, Revoke};
+use atelier_state::ending::Ending;
 use atelier_state::fleet::FleetChange;
 use atelier_state::lease::RevokeReason;
 use atelier_state::{Author, Command, NodeId, State, features};
@@ -76,7 +77,8 @@ impl Alone<'_> {
     fn commands(&self) -> Vec<Command> {
         let own = self.identity.node;
         let revokes = self.state.leases_of(own).map(|(job, lease)| {
-            Command::Revoke(Revoke { job, token: lease.token, reason: RevokeReason::Silent })
+            let revoke = Revoke { job, token: lease.token, reason: RevokeReason::Silent };
+            Ending::Revoked(revoke).command_in(self.state)
         });
         // A restore may be given the id that a worker has in the backup.
         let is_other = |node: &NodeId| *node != own || self.state.is_ephemeral(own);

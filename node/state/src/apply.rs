@@ -1,26 +1,25 @@
-//! The only writer of the state: every command, and what it does.
+//! Applies commands. It is the only writer of the state.
 //!
-//! Each function below judges first and writes last, so a refusal changes nothing. The audit proves
-//! that (`audit::check_step`).
+//! Each function checks first and writes last, so a refusal changes nothing. The audit verifies that
+//! (`audit::check_step`).
 //!
-//! Who speaks with a token is answered by one ladder, whatever the command:
+//! Every command that carries a fencing token gets its reply from this table:
 //!
-//! | the job | the token | answer |
+//! | The job | The token | Reply |
 //! |---|---|---|
-//! | unknown | any | `UnknownJob` |
-//! | any phase | not the newest | `StaleToken` with the newest, 0 where there was never a lease |
-//! | leased | the newest | it is done |
-//! | ended or queued again by this very command | the newest | `Done`, a repeat |
-//! | terminal by anything else | the newest | `Terminal` |
-//! | queued again by anything else | the newest | `StaleToken` |
+//! | is unknown | any | `UnknownJob` |
+//! | is in any phase | not the newest | `StaleToken` with the newest, or 0 if it was never leased |
+//! | is leased | the newest | `Done` |
+//! | was ended or queued by this same command | the newest | `Done`, as a repeat |
+//! | was ended by another command | the newest | `Terminal` |
+//! | was queued by another command | the newest | `StaleToken` |
 //!
-//! The state keeps the token of a failed attempt from feature level 2 on. What failed before is
-//! told by its error alone: a `Fail` that arrives after a revocation, with the very error of the
-//! attempt before, is answered `Done` and not counted. That is harmless: its lease is over either
-//! way.
+//! Below feature level 2, a failed attempt has no token, and a repeat is recognised by its error. So
+//! a failure that arrives after a revocation, with the error of the previous attempt, gets `Done` and
+//! is not counted. That is harmless, because its lease has ended anyway.
 //!
-//! Below feature level 2 everything is as the version before did it, byte by byte in a snapshot:
-//! both may run in one cluster. `check_features` holds back what that one would not understand.
+//! At each feature level, a command does exactly what the release with that level did, because both
+//! releases may run in one cluster. `check_features` refuses the commands of later levels.
 
 mod archive;
 mod auth;
@@ -42,15 +41,16 @@ mod webhooks;
 mod workers;
 
 use crate::auth::Caller;
-use crate::blame::Cause;
-use crate::command::{Assign, Cancel, Command, Complete, Expire, Forget, Release, Revoke};
+use crate::command::{Assign, Cancel, Command, Complete, Expire, Forget, Release};
 use crate::features;
+use crate::history::LeaseEnd;
 use crate::job::{Job, JobId, Phase};
-use crate::lease::{FencingToken, Lease, RevokeReason};
+use crate::lease::{FencingToken, Lease};
 use crate::limits;
 use crate::mutants::{self, Mutant};
 use crate::registry::RegistryRefusal;
 use crate::reply::{LogIndex, Refusal, Reply};
+use crate::roster::NodeId;
 use crate::state::State;
 use crate::usage::Consumption;
 use crate::validate;
@@ -59,18 +59,20 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 impl State {
-    /// Applies one command of the entry at `index` and answers it.
+    /// Applies one command of the entry at `index`, and returns its reply.
     ///
-    /// Total: every command has a reply, and a refused one changes nothing but the applied index.
-    /// Several commands of one entry come one by one, in order, with the same index.
+    /// Every command has a reply, and a refused one changes only the applied index. The commands of
+    /// one entry are applied in order, with the same index.
     ///
     /// # Panics
-    /// When the index goes down: the log was replayed, which the caller must not do.
+    /// If the index is below the applied one: the caller must not replay the log.
     pub fn apply(&mut self, index: LogIndex, command: &Command) -> Reply {
         self.mark_applied(index);
-        let valid = validate::check_at(command, self.features.0);
-        let judged = valid.and_then(|()| self.check_features(command));
-        judged.and_then(|()| self.execute(index, command)).unwrap_or_else(Reply::Refused)
+
+        validate::check_at(command, self.features.0)
+            .and_then(|()| self.check_features(command))
+            .and_then(|()| self.execute(index, command))
+            .unwrap_or_else(Reply::Refused)
     }
 
     pub(crate) fn execute(&mut self, index: LogIndex, command: &Command) -> Result<Reply, Refusal> {
@@ -89,13 +91,17 @@ impl State {
             Command::Charge(charge) => self.charge(charge),
             Command::ChangePools(change) => self.change_pools(index, change),
             Command::ChangeFleet(change) => self.change_fleet(index, change),
-            Command::Fail(_) | Command::FailExternal(_) | Command::EndAttempt(..) => {
-                self.fail(index, command.failure().expect("it is a failure"), 0)
+            Command::Fail(_)
+            | Command::FailExternal(_)
+            | Command::EndAttempt(..)
+            | Command::TooLarge(..)
+            | Command::Defer(..)
+            | Command::LoseLease(_)
+            | Command::Revoke(_)
+            | Command::Decline(..) => {
+                self.end_lease(index, &command.ending().expect("it ends a lease"))
             }
-            Command::TooLarge(fail, missing) => self.fail(index, (fail, Cause::Capacity), *missing),
-            Command::Defer(fail, cause) => self.defer(fail, *cause),
-            Command::Revoke(revoke) => self.revoke(revoke),
-            Command::Decline(job, token) => self.decline(*job, *token),
+            Command::ChangeHistory(change) => self.change_history(*change),
             Command::OfferSlot(job, token) => self.offer_slot(*job, *token),
             Command::Cancel(cancel) => self.cancel(index, cancel),
             Command::Forget(forget) => Ok(self.forget(forget)),
@@ -135,7 +141,7 @@ impl State {
         }
     }
 
-    /// Holds back what some peer might not understand. `RaiseFeatures` is what ends that.
+    /// Refuses a command that some node might not understand, until `RaiseFeatures` allows it.
     fn check_features(&self, command: &Command) -> Result<(), Refusal> {
         let raises = matches!(command, Command::RaiseFeatures(_));
         if raises || command.features() <= self.features.0 {
@@ -145,49 +151,31 @@ impl State {
     }
 
     fn assign(&mut self, index: LogIndex, assign: &Assign) -> Result<Reply, Refusal> {
-        let job = self.job(assign.job).ok_or(Refusal::UnknownJob)?;
-        match job.phase {
-            Phase::Queued if !job.is_delayed() => {}
-            Phase::Leased(_) if mutants::is(Mutant::LeasedTwice) => {}
-            Phase::Queued | Phase::Leased(_) => return Err(Refusal::NotQueued),
-            Phase::Succeeded | Phase::Failed | Phase::Cancelled => return Err(Refusal::Terminal),
-        }
         let token = FencingToken::of(index);
-        let last = job.last_token.unwrap_or(FencingToken(0));
-        if token <= last {
-            return Err(Refusal::Invalid(format!(
-                "index: expected one above the last token {last}, got {token}; \
-                 lease a job once an entry"
-            )));
-        }
+        let job = self.job(assign.job).ok_or(Refusal::UnknownJob)?;
+        check_assignable(job, token)?;
         let offer = self.check_slot(assign, job)?;
-        let (node, incarnation) = (assign.node, assign.incarnation);
-        let (priority, tag, queue) = (job.submit.priority, job.tag, job.submit.queue.clone());
-        let serves = self.node(node).and_then(|node| node.serves.as_deref());
-        if serves != queue.as_deref() {
-            let [expected, got] = [queue.as_deref(), serves].map(|name| name.unwrap_or("images"));
-            return Err(Refusal::Invalid(format!("node: expected one for {expected}, got {got}")));
-        }
-        let node_model = self.node(node).map(|node| Arc::clone(&node.model));
-        let is_accepted = node_model.as_ref().is_some_and(|model| self.accepts_model(job, model));
-        if !is_accepted || !self.has_eligible_version(node) || self.is_canary_without_share(node) {
-            return Err(RegistryRefusal::WrongVersion.into());
-        }
+        let model = self.check_model(assign.node, job)?;
+
+        let Assign { node, incarnation, .. } = *assign;
+        let (priority, tag) = (job.submit.priority, job.tag);
+        let queue = job.submit.queue.clone();
         if queue.is_none() {
             self.count_rollout_lease(node);
         }
         if let Some(offer) = offer {
             self.offers.remove(&(node, offer));
         }
-        let model =
-            node_model.filter(|_| self.features.0 >= features::JOB_MODEL && queue.is_none());
+
+        let records_model = self.features.0 >= features::JOB_MODEL && queue.is_none();
         self.change(assign.job, |job| {
             job.phase = Phase::Leased(Lease { token, node, incarnation });
             job.last_token = Some(token);
             job.last_node = Some(node);
-            job.model = model;
+            job.model = records_model.then_some(model);
             job.leases = job.leases.saturating_add(1);
         });
+
         if self.has_level_2() {
             let own = self.queue_mut(queue.as_ref());
             own.assigned += 1;
@@ -198,6 +186,24 @@ impl State {
             own.ages.serve(priority, own.queue.counts());
         }
         Ok(Reply::Assigned { token })
+    }
+
+    /// Returns a node's model, if the node serves the job's queue with a version that may run it.
+    fn check_model(&self, id: NodeId, job: &Job) -> Result<Arc<str>, Refusal> {
+        let node = self.node(id).ok_or(Refusal::UnknownNode)?;
+        if node.serves != job.submit.queue {
+            let [expected, got] =
+                [&job.submit.queue, &node.serves].map(|name| name.as_deref().unwrap_or("images"));
+            return Err(Refusal::Invalid(format!("node: expected one for {expected}, got {got}")));
+        }
+
+        let may_run = self.accepts_model(job, &node.model)
+            && self.has_eligible_version(id)
+            && !self.is_canary_without_share(id);
+        if !may_run {
+            return Err(RegistryRefusal::WrongVersion.into());
+        }
+        Ok(Arc::clone(&node.model))
     }
 
     /// Returns the job whose offer the lease needs; `None` if a slot is free.
@@ -279,22 +285,6 @@ impl State {
         }
     }
 
-    fn revoke(&mut self, revoke: &Revoke) -> Result<Reply, Refusal> {
-        let job = match mutants::is(Mutant::RevokeWithOldToken) {
-            true => self.job(revoke.job).ok_or(Refusal::UnknownJob)?,
-            false => self.job_of_token(revoke.job, revoke.token)?,
-        };
-        if job.lease().is_none() {
-            // Whoever queued the job again, the lease is gone, as was asked.
-            return repeat_or_over(job, job.phase == Phase::Queued);
-        }
-        match revoke.reason {
-            RevokeReason::Drained => self.change(revoke.job, |job| job.phase = Phase::Queued),
-            RevokeReason::Silent | RevokeReason::Restarted => self.lose_lease(revoke.job),
-        }
-        Ok(Reply::Done)
-    }
-
     fn cancel(&mut self, index: LogIndex, cancel: &Cancel) -> Result<Reply, Refusal> {
         let job = self.job(cancel.job).ok_or(Refusal::UnknownJob)?;
         if job.phase.is_terminal() && !mutants::is(Mutant::CancelOverwritesResult) {
@@ -348,15 +338,20 @@ impl State {
         let late_ms = deadline_ms.saturating_sub(job.submit.submitted_ms);
         let error =
             format!("the deadline passed, {} s after the job was accepted", late_ms / 1_000);
-        let failed = self.attempt(job.lease().copied(), &error, finished_ms);
+        let lease = job.lease().copied();
+        let failed = self.attempt(lease, &error, finished_ms);
+
         self.change(expire.job, |job| {
             job.attempts.push(failed);
             job.finish(Phase::Failed, index, finished_ms);
         });
+        if lease.is_some() {
+            self.explain_lease_end(expire.job, LeaseEnd::DeadlineMissed, finished_ms);
+        }
         Ok(Reply::Done)
     }
 
-    fn job_of_token(&self, job: JobId, token: FencingToken) -> Result<&Job, Refusal> {
+    pub(crate) fn job_of_token(&self, job: JobId, token: FencingToken) -> Result<&Job, Refusal> {
         let job = self.job(job).ok_or(Refusal::UnknownJob)?;
         if job.last_token == Some(token) || mutants::is(Mutant::LeaseWithoutFencing) {
             return Ok(job);
@@ -365,7 +360,26 @@ impl State {
     }
 }
 
-/// Answers the newest token of a job that is leased no more.
+/// Checks that a job waits for a lease, and that its tokens rise.
+fn check_assignable(job: &Job, token: FencingToken) -> Result<(), Refusal> {
+    match job.phase {
+        Phase::Queued if !job.is_delayed() => {}
+        Phase::Leased(_) if mutants::is(Mutant::LeasedTwice) => {}
+        Phase::Queued | Phase::Leased(_) => return Err(Refusal::NotQueued),
+        Phase::Succeeded | Phase::Failed | Phase::Cancelled => return Err(Refusal::Terminal),
+    }
+
+    let last = job.last_token.unwrap_or(FencingToken(0));
+    if token <= last {
+        return Err(Refusal::Invalid(format!(
+            "index: expected one above the last token {last}, got {token}; \
+             lease a job once an entry"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the reply to the newest token of a job that is no longer leased.
 fn repeat_or_over(job: &Job, is_repeat: bool) -> Result<Reply, Refusal> {
     assert!(job.lease().is_none());
     if is_repeat {

@@ -6,6 +6,7 @@
 //! indexes, so that one mistake cannot hide behind itself.
 
 mod fleet;
+mod history;
 mod jobs;
 mod lists;
 mod queues;
@@ -105,6 +106,7 @@ pub(crate) fn check_records(state: &State) -> Result<(), Violation> {
     registry::check(state)?;
     resilience::check(state)?;
     requests::check(state)?;
+    history::check(state)?;
     check_sequences(state)?;
     check_index_sizes(state)?;
     queues::check(state)

@@ -3,10 +3,7 @@
 //! `apply`, the circuit breaker and the rollout all read this table, for image jobs and for
 //! requests to served models. Nothing else decides who is charged with a failure.
 
-use crate::command::{Command, Fail};
-use crate::features;
 use crate::job::JobId;
-use crate::mutants::FeatureBug;
 use crate::state::State;
 
 /// The party that caused the failure of an attempt. The numbers are stored in the log.
@@ -99,7 +96,7 @@ impl Cause {
     }
 
     /// Returns the row for an attempt that ran on a rollout's candidate, or did not.
-    pub(crate) fn consequences_on(self, is_candidate: bool) -> Consequences {
+    pub fn consequences_on(self, is_candidate: bool) -> Consequences {
         let row = match self {
             Cause::Worker | Cause::Model if is_candidate => Cause::Model,
             Cause::Model => Cause::Worker,
@@ -130,39 +127,5 @@ impl State {
     /// the model: on a candidate the version is on trial, and elsewhere the worker.
     pub fn consequences(&self, job: JobId, cause: Cause) -> Consequences {
         cause.consequences_on(self.job(job).is_some_and(|job| self.runs_on_candidate(job)))
-    }
-}
-
-impl Command {
-    /// Creates the command that uses up an attempt, in the form that every node understands.
-    pub fn end_attempt(fail: Fail, cause: Cause, state: &State) -> Command {
-        let is_planted = cause == Cause::Request && FeatureBug::ClientLimitCharged.is_on();
-        let cause = if is_planted { Cause::Worker } else { cause };
-        match cause {
-            _ if state.features() >= features::CAUSES => Command::EndAttempt(fail, cause),
-            Cause::Worker | Cause::Model => Command::Fail(fail),
-            _ => Command::fail_external(fail, state),
-        }
-    }
-
-    /// Creates the command for a job that lacks so many bytes of memory on its worker.
-    pub fn too_large(fail: Fail, missing_bytes: u64, state: &State) -> Command {
-        match state.features() >= features::CAUSES {
-            true => Command::TooLarge(fail, missing_bytes),
-            false => Command::fail_external(fail, state),
-        }
-    }
-
-    /// Returns the failed attempt that this command records, with its cause.
-    pub fn failure(&self) -> Option<(&Fail, Cause)> {
-        match self.action() {
-            Command::EndAttempt(fail, cause) | Command::Defer(fail, cause) => Some((fail, *cause)),
-            Command::TooLarge(fail, _) => Some((fail, Cause::Capacity)),
-            // The commands of the levels below 18.
-            Command::Fail(fail) => Some((fail, Cause::Worker)),
-            Command::FailExternal(fail) if fail.permanent => Some((fail, Cause::PresumedRequest)),
-            Command::FailExternal(fail) => Some((fail, Cause::Request)),
-            _ => None,
-        }
     }
 }

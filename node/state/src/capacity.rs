@@ -4,6 +4,7 @@
 //! workers of the same kind that have no more memory.
 
 use crate::job::{Job, JobId};
+use crate::limits::WORKERS_MAX;
 use crate::mutants::FeatureBug;
 use crate::roster::{Node, NodeId};
 use crate::state::State;
@@ -133,7 +134,7 @@ impl State {
         largest.zip(spare(over)).map_or(0, |(largest, own)| largest.saturating_sub(own))
     }
 
-    /// Records a report. A worker that has grown or changed gets new trials of the waiting jobs.
+    /// Records a report. A worker that has grown or changed may get new trials of the waiting jobs.
     pub(crate) fn record_memory(&mut self, node: NodeId, memory: &WorkerMemory) {
         let reports = &mut Arc::make_mut(&mut self.fleet).memory;
         let before = reports.insert(node, memory.clone());
@@ -144,7 +145,11 @@ impl State {
         if before.is_some_and(|before| memory.is_like(&before, before.spare_bytes)) {
             return;
         }
-        self.undecline(node);
+
+        let is_as_large = |other: &WorkerMemory| memory.is_like(other, other.spare_bytes);
+        let others = self.image_workers().map(|(id, _)| id);
+        let as_large = others.filter(|id| self.worker_memory(*id).is_some_and(is_as_large));
+        self.reconsider_declines(node, &as_large.collect());
     }
 
     /// Lets jobs wait for a worker that is about to leave, if it is the largest.
@@ -158,24 +163,31 @@ impl State {
 
         // A job that was too large for it need not wait.
         for job in Vec::from_iter(self.declined.keys().copied()) {
-            let nodes = &mut self.declined[&job];
-            if nodes.contains(&node) {
-                nodes.insert(AWAITED_WORKER);
-            } else {
-                nodes.remove(&AWAITED_WORKER);
+            let mut nodes = self.declined[&job].clone();
+            let has_changed = match nodes.contains(&node) {
+                true => nodes.insert(AWAITED_WORKER),
+                false => nodes.remove(&AWAITED_WORKER),
+            };
+            if has_changed {
+                self.set_declined(job, nodes);
             }
         }
     }
 
-    /// Lets a worker that has changed try the waiting jobs again.
-    pub(crate) fn undecline(&mut self, node: NodeId) {
-        let is_durable = |id: JobId| self.job(id).is_some_and(|job| !job.submit.is_transient());
-        let jobs =
-            self.declined.iter().filter(|(id, nodes)| nodes.contains(&node) && is_durable(**id));
-        for job in Vec::from_iter(jobs.map(|(id, _)| *id)) {
-            let mut nodes = self.declined.remove(&job).expect("it was just found");
-            nodes.remove(&node);
-            self.declined.extend((!nodes.is_empty()).then_some((job, nodes)));
+    /// Lets a new or changed worker try the waiting jobs, except those that another worker which is
+    /// `as_able` has declined. Below feature level 27, it tries them all.
+    pub(crate) fn reconsider_declines(&mut self, node: NodeId, as_able: &BTreeSet<NodeId>) {
+        let records_facts = self.records_facts();
+        for (job, nodes) in self.declined.clone() {
+            let declines = records_facts
+                && nodes.len() < WORKERS_MAX
+                && nodes.iter().any(|other| *other != node && as_able.contains(other));
+            if declines == nodes.contains(&node) || self.indexed(&job).submit.is_transient() {
+                continue;
+            }
+
+            let others = nodes.into_iter().filter(|other| *other != node);
+            self.set_declined(job, others.chain(declines.then_some(node)).collect());
         }
     }
 }

@@ -7,18 +7,17 @@ use crate::cluster::ClusterChange;
 use crate::erasure::{ErasureStep, Scope};
 use crate::features;
 use crate::fleet::FleetChange;
+use crate::history::HistoryChange;
 use crate::job::{ArtifactRef, JobId};
 use crate::lease::{FencingToken, RevokeReason};
 use crate::limits::PRIORITY_DEFAULT;
-use crate::mutants::FeatureBug;
 use crate::pools::PoolChange;
 use crate::regions::RegionsChange;
-use crate::registry::{RegistryChange, Rollout};
+use crate::registry::RegistryChange;
 use crate::reply::LogIndex;
 use crate::requests::RequestId;
 use crate::roster::NodeId;
 use crate::settings::{self, SettingChange};
-use crate::state::State;
 use crate::trail::Author;
 use crate::usage::{Charge, Consumption};
 use crate::warning::{self, Warning};
@@ -117,6 +116,10 @@ pub enum Command {
     /// Applies another command once, however often it is sent. It is the outermost command, and needs
     /// feature level 27.
     Identified(RequestId, Box<Command>),
+    /// Ends a lease whose engine was killed, or whose server restarted. From here on feature level 27.
+    LoseLease(Fail),
+    /// Adds to the history of leases, or to the cluster's events.
+    ChangeHistory(HistoryChange),
 }
 
 /// Its match is exhaustive, so a new command is added here, and the property tests then demand a
@@ -142,7 +145,7 @@ kinds! {
     Expire ForgetKeys SetSettings SetNode RaiseFeatures Mark NoteAct ChangeRegistry ChangeRegions
     ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf Decline ChangeFleet Metered
     Charge EndAttempt TooLarge SetArchiveOf Delete ChangePools OfferSlot WithWebhook SetDelivery
-    Defer Identified
+    Defer Identified LoseLease ChangeHistory
 }
 
 /// Accepts a job.
@@ -440,19 +443,6 @@ impl Command {
         }
     }
 
-    /// Creates the command for a failure that the model did not cause, below feature level 18.
-    pub fn fail_external(fail: Fail, state: &State) -> Command {
-        let is_on_candidate = |rollout: &Rollout| {
-            state.job(fail.job).is_some_and(|job| job.model.as_ref() == Some(&rollout.candidate))
-        };
-        let matters = state.features() >= features::CLUSTER_ID
-            && state.registry().rollout_in_progress().is_some_and(is_on_candidate);
-        match matters && !FeatureBug::ClientLimitCharged.is_on() {
-            true => Command::FailExternal(fail),
-            false => Command::Fail(fail),
-        }
-    }
-
     /// Returns the jobs that a `Forget` or a `Delete` names; `None` for any other command.
     pub fn removed_jobs(&self) -> Option<Vec<JobId>> {
         match self.action() {
@@ -479,6 +469,7 @@ impl Command {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
             Command::Identified(_, command) => command.features().max(features::RECORDED_FACTS),
+            Command::LoseLease(_) | Command::ChangeHistory(_) => features::RECORDED_FACTS,
             Command::OnBehalfOf(Caller::Worker(_), command) => {
                 command.features().max(features::WORKER_CLIENTS)
             }

@@ -8,6 +8,7 @@
 mod auth;
 mod cluster;
 mod fleet;
+mod history;
 mod pools;
 mod regions;
 mod registry;
@@ -118,7 +119,7 @@ impl State {
             encoder.resilience(self);
         }
         if level >= features::RECORDED_FACTS {
-            encoder.list(self.requests.iter(), |out, (id, reply)| out.request(*id, reply));
+            encoder.recorded_facts(self);
         }
         Digest(*encoder.hasher.finalize().as_bytes())
     }

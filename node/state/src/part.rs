@@ -92,6 +92,8 @@ pub struct LeasedJob {
     pub is_on_candidate: bool,
     /// Whether the job has failed for good if this attempt counts.
     pub is_last_attempt: bool,
+    /// How often the job was deferred.
+    pub deferrals: u32,
 }
 
 /// What has become of a job that a worker has held.
@@ -203,12 +205,15 @@ impl State {
             model: job.model.clone(),
             is_on_candidate: self.runs_on_candidate(job),
             is_last_attempt: job.attempts.len() + 1 >= job.submit.attempts_max as usize,
+            deferrals: self.setbacks(id).map_or(0, |it| it.deferrals),
         }
     }
 
     fn outcome(&self, job: JobId, worker: NodeId) -> Outcome {
         let has_held = |job: &&Job| {
-            job.last_node == Some(worker) || job.attempts.iter().any(|it| it.node == worker)
+            job.last_node == Some(worker)
+                || job.attempts.iter().any(|it| it.node == worker)
+                || self.setbacks(job.id()).is_some_and(|it| it.workers.contains(&worker))
         };
         let Some(job) = self.job(job).filter(has_held) else { return Outcome::Unknown };
         match (&job.phase, job.last_token.filter(|_| job.last_node == Some(worker))) {
@@ -303,6 +308,7 @@ impl LeasedJob {
             model: None,
             is_on_candidate: false,
             is_last_attempt: false,
+            deferrals: 0,
         }
     }
 }

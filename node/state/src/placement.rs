@@ -9,6 +9,7 @@ use crate::command::Assign;
 use crate::job::{Job, JobId};
 use crate::mutants::FeatureBug;
 use crate::pools::Protocol;
+use crate::queue::{Group, Jobs};
 use crate::queues::FairQueue;
 use crate::registry::RolloutPhase;
 use crate::roster::{Node, NodeId};
@@ -21,12 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 
 /// Jobs that one call passes over, in serving order, because no free node may run them. Beyond
-/// them it considers the first jobs of each tenant, so that one tenant's backlog blocks no other.
+/// them it considers the first jobs of each [`Group`], so that no backlog blocks other jobs.
 const SKIPPED_MAX: usize = 512;
-/// Declined jobs that one call passes over besides, in a pool. Its workers may differ in their
-/// models, so a long backlog may wait for one of them. The bound keeps a call within milliseconds.
-const DECLINED_SKIPPED_MAX: usize = 10_000;
-/// How many first jobs of tenants one call considers, shared among the tenants.
+/// How many first jobs of groups one call considers, shared among the groups.
 const HEADS_MAX: usize = 4_096;
 
 /// Suggests leases for the jobs at the head of each queue, at most `limit` of them in all.
@@ -71,8 +69,7 @@ pub fn place_by_models(
         slots.affinity = Affinity::new(state, models_of);
         let limit = limit.min(slots.count());
         let mut seen = BTreeSet::new();
-        let pool = queue.and_then(|name| state.pool(name));
-        let declined = pool.map_or(0, |_| state.declined.len().min(DECLINED_SKIPPED_MAX));
+        let free = Vec::from_iter(slots.free.iter().map(|free| free.candidate.id));
         // Half of the leases, rounded up and down in turn.
         let mut deferred_left = (limit + usize::from(own.assigned.is_multiple_of(2))) / 2;
         let mut yielded = Vec::new();
@@ -91,12 +88,14 @@ pub fn place_by_models(
         };
 
         let in_order = own.queue.try_serving(state.ageing(own), &mut give);
-        let in_order = in_order.take(limit + SKIPPED_MAX + declined);
+        let in_order = in_order.take(limit + SKIPPED_MAX);
         let mut assigns: Vec<Assign> = in_order.flatten().take(limit).collect();
 
         let missing = limit - assigns.len();
-        if missing > 0 {
-            assigns.extend(heads(own, limit).into_iter().filter_map(give).take(missing));
+        if missing > 0 && own.queue.len() > SKIPPED_MAX {
+            let heads = heads(state, queue, own, &free, limit);
+            let in_order = own.queue.try_serving_of(&heads, state.ageing(own), &mut give);
+            assigns.extend(in_order.flatten().take(missing));
         }
 
         let last = yielded.into_iter().filter_map(|id| slots.give(id, Some(state.indexed(&id))));
@@ -110,14 +109,29 @@ pub fn place_by_models(
     turns.into_iter().map(|(_, assign)| assign).take(limit).collect()
 }
 
-/// Returns each tenant's first jobs, if the queue is longer than what is walked in serving order.
-fn heads(own: &FairQueue, limit: usize) -> Vec<JobId> {
-    if own.queue.len() <= SKIPPED_MAX {
-        return Vec::new();
+/// Returns the first jobs of each group that one of the `free` nodes may try.
+fn heads(
+    state: &State,
+    queue: Option<&str>,
+    own: &FairQueue,
+    free: &[NodeId],
+    limit: usize,
+) -> Jobs {
+    let triable = triable(state, queue);
+    let may_start = |Group { declined, .. }: &Group| {
+        let has_declined = |node: &NodeId| declined.binary_search(node).is_ok();
+        // A job that every worker has declined gets a last trial, which fails it.
+        !free.iter().all(has_declined) || triable.iter().all(has_declined)
+    };
+    own.queue.heads(may_start, HEADS_MAX, limit + SKIPPED_MAX)
+}
+
+/// Returns the workers on which the jobs of a pool, or image jobs, can be tried.
+fn triable(state: &State, pool: Option<&str>) -> BTreeSet<NodeId> {
+    match pool {
+        Some(pool) => state.triable_in_pool(pool).collect(),
+        None => state.triable_workers().collect(),
     }
-    let tenants = || own.fair.tenants.iter().filter(|(_, it)| it.queued > 0).map(|(name, _)| name);
-    let count = (HEADS_MAX / tenants().count().max(1)).min(limit + SKIPPED_MAX);
-    own.queue.heads(tenants(), count)
 }
 
 /// Suggests leases for jobs that are being accepted into one queue: for all of them, or for none.
@@ -253,11 +267,7 @@ impl<'a> Slots<'a> {
     /// Returns the nodes for which [`State::avoids`] holds.
     fn avoided(&self, job: &Job) -> Option<&'a BTreeSet<NodeId>> {
         let declined = self.state.declined.get(&job.id())?;
-        let workers = || match job.submit.pool() {
-            Some(pool) => self.state.triable_in_pool(pool).collect(),
-            None => self.state.triable_workers().collect(),
-        };
-        let triable = || self.triable.get_or_init(workers);
+        let triable = || self.triable.get_or_init(|| triable(self.state, job.submit.pool()));
         (job.submit.is_transient() || !triable().is_subset(declined)).then_some(declined)
     }
 

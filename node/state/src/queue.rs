@@ -7,8 +7,10 @@ use crate::ageing::{Ageing, Counts};
 use crate::fair::PRIORITIES;
 use crate::job::{Job, JobId};
 use crate::limits::PRIORITY_MAX;
+use crate::roster::NodeId;
 use imbl::{OrdMap, OrdSet};
 use std::cmp::Reverse;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 /// A job's place among those of its priority. It follows from what was accepted and never changes,
@@ -30,6 +32,18 @@ pub(crate) struct Waiting {
     pub(crate) stamp: u64,
 }
 
+/// The jobs of one tenant that the same nodes have declined. If the first of them cannot start, the
+/// others probably cannot either, so placement passes over them at once.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Group {
+    pub(crate) tenant: Arc<str>,
+    /// In ascending order.
+    pub(crate) declined: Arc<[NodeId]>,
+}
+
+/// Jobs that wait for a slot.
+pub(crate) type Jobs = OrdMap<Place, Waiting>;
+
 /// Neighbours that are counted together: `rank` counts blocks, then walks one.
 #[derive(Clone, Copy, Debug)]
 struct Block {
@@ -41,11 +55,11 @@ struct Block {
 /// The jobs that wait: for a slot, or for the end of their back-off. Clones share their structure.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Queue {
-    jobs: OrdMap<Place, Waiting>,
+    jobs: Jobs,
     // By the place that they begin at; where they begin depends on the past and is no truth.
     blocks: OrdMap<Place, Block>,
-    // The same places, by tenant.
-    tenants: OrdSet<(Arc<str>, Place)>,
+    // The same places, by group.
+    groups: OrdSet<(Group, Place)>,
     delayed: OrdSet<(u64, JobId)>,
     // All of both, by acceptance.
     arrivals: OrdMap<(Reverse<u8>, u64), JobId>,
@@ -65,7 +79,7 @@ const RANK_EXACT: usize = 256;
 impl PartialEq for Queue {
     fn eq(&self, other: &Queue) -> bool {
         self.jobs == other.jobs
-            && self.tenants == other.tenants
+            && self.groups == other.groups
             && self.delayed == other.delayed
             && self.arrivals == other.arrivals
             && self.counts == other.counts
@@ -130,12 +144,23 @@ impl Queue {
     /// returns `None` leaves the turn to the next of its priority.
     pub(crate) fn try_serving<T>(
         &self,
+        ageing: Ageing,
+        lease: impl FnMut(JobId) -> Option<T>,
+    ) -> impl Iterator<Item = Option<T>> {
+        self.try_serving_of(&self.jobs, ageing, lease)
+    }
+
+    /// As [`Queue::try_serving`], for some of the jobs.
+    pub(crate) fn try_serving_of<T>(
+        &self,
+        jobs: &Jobs,
         mut ageing: Ageing,
         mut lease: impl FnMut(JobId) -> Option<T>,
     ) -> impl Iterator<Item = Option<T>> {
+        let class = |priority| jobs.range(Place::first(priority)..=Place::last(priority));
         let waiting = (0..=PRIORITY_MAX).rev().filter(|priority| self.len_of(*priority) > 0);
         let mut classes: Vec<_> =
-            waiting.map(|priority| self.class(Reverse(priority)).peekable()).collect();
+            waiting.map(|priority| class(Reverse(priority)).peekable()).collect();
         std::iter::from_fn(move || {
             let heads = classes.iter_mut().enumerate().filter_map(|(at, class)| {
                 class.peek().map(|(place, it)| (place.turn(it.stamp, &ageing), at))
@@ -153,25 +178,37 @@ impl Queue {
 
     /// Returns the earliest tag of a tenant's jobs that wait for a slot in one priority.
     pub(crate) fn first_tag(&self, tenant: &Arc<str>, priority: u8) -> Option<u64> {
-        let [first, last] =
-            [Place::first, Place::last].map(|end| (Arc::clone(tenant), end(Reverse(priority))));
-        self.tenants.range(first..=last).next().map(|(_, place)| place.tag)
+        let group = Group { tenant: Arc::clone(tenant), ..Group::default() };
+        let own = self.firsts_from(group).take_while(|(group, _)| group.tenant == *tenant);
+        own.filter(|(_, place)| place.priority.0 == priority).map(|(_, place)| place.tag).min()
     }
 
-    /// Returns the first `count` jobs of each tenant that wait for a slot, by priority and tag.
-    pub(crate) fn heads<'a>(
+    /// Returns the first jobs of each priority in each group that `may_start`. The groups share
+    /// `total` jobs, and each has from 1 to `each_max`.
+    pub(crate) fn heads(
         &self,
-        tenants: impl Iterator<Item = &'a Arc<str>>,
-        count: usize,
-    ) -> Vec<JobId> {
-        let (first, last) = (Place::first(Reverse(PRIORITY_MAX)), Place::last(Reverse(0)));
-        let of_tenant = |tenant: &Arc<str>| {
-            let all = (Arc::clone(tenant), first)..=(Arc::clone(tenant), last);
-            self.tenants.range(all).take(count).map(|(_, place)| *place)
+        may_start: impl Fn(&Group) -> bool,
+        total: usize,
+        each_max: usize,
+    ) -> Jobs {
+        let firsts = self.firsts_from(Group::default()).filter(|(group, _)| may_start(group));
+        let firsts = Vec::from_iter(firsts);
+        let count = (total / firsts.len().max(1)).clamp(1, each_max);
+
+        let head = |(group, first): &(Group, Place)| {
+            let all = (group.clone(), *first)..=(group.clone(), Place::last(first.priority));
+            self.groups.range(all).take(count).map(|(_, place)| (*place, self.jobs[place]))
         };
-        let mut places: Vec<Place> = tenants.flat_map(of_tenant).collect();
-        places.sort_unstable();
-        places.iter().map(|place| self.jobs[place].job).collect()
+        firsts.into_iter().flat_map(head).collect()
+    }
+
+    /// Walks the first place of each priority in each group, without visiting the other places.
+    fn firsts_from(&self, group: Group) -> impl Iterator<Item = &(Group, Place)> {
+        let first = self.groups.range((group, Place::first(Reverse(PRIORITY_MAX)))..).next();
+        std::iter::successors(first, |(group, place)| {
+            let last = (group.clone(), Place::last(place.priority));
+            self.groups.range((Excluded(last), Unbounded)).next()
+        })
     }
 
     /// Walks the jobs that wait for the end of their back-off, the earliest first.
@@ -211,12 +248,8 @@ impl Queue {
         ahead + others.map(|(_, block)| block.jobs).sum::<usize>()
     }
 
-    fn class(&self, priority: Reverse<u8>) -> impl Iterator<Item = (&Place, &Waiting)> {
-        self.jobs.range(Place::first(priority)..=Place::last(priority))
-    }
-
     /// Adds a job. That its place is free is the caller's to know; in a snapshot the audit finds it.
-    pub(crate) fn insert(&mut self, job: &Job) {
+    pub(crate) fn insert(&mut self, job: &Job, group: Group) {
         let place = Place::of(job);
         self.arrivals.insert((place.priority, place.sequence), job.id());
         self.counts[usize::from(place.priority.0)] += 1;
@@ -224,14 +257,14 @@ impl Queue {
             self.delayed.insert((job.retry_at_ms, job.id()));
         } else {
             let waiting = Waiting { job: job.id(), stamp: job.stamp };
-            self.tenants.insert((Arc::clone(&job.submit.tenant), place));
+            self.groups.insert((group, place));
             if self.jobs.insert(place, waiting).is_none() {
                 self.count_in(place, job.stamp);
             }
         }
     }
 
-    pub(crate) fn remove(&mut self, job: &Job) {
+    pub(crate) fn remove(&mut self, job: &Job, group: Group) {
         let place = Place::of(job);
         let arrival = self.arrivals.remove(&(place.priority, place.sequence));
         assert_eq!(arrival, Some(job.id()), "a queued job is among the arrivals");
@@ -242,8 +275,16 @@ impl Queue {
         } else {
             let waiting = self.jobs.remove(&place);
             assert!(waiting.is_some(), "a queued job has its place in the queue");
-            self.tenants.remove(&(Arc::clone(&job.submit.tenant), place));
+            self.groups.remove(&(group, place));
             self.count_out(place);
+        }
+    }
+
+    /// Moves a job to another group, unless it is in its backoff.
+    pub(crate) fn regroup(&mut self, job: &Job, from: Group, to: Group) {
+        let place = Place::of(job);
+        if self.groups.remove(&(from, place)).is_some() {
+            self.groups.insert((to, place));
         }
     }
 
@@ -330,6 +371,7 @@ impl Queue {
         let counted: usize = self.counts.iter().sum();
         left.next().is_none()
             && self.jobs.len() + self.delayed.len() == self.arrivals.len()
+            && self.groups.len() == self.jobs.len()
             && counted == self.arrivals.len()
     }
 }

@@ -1,13 +1,18 @@
 //! What has delayed an unfinished job without using an attempt, and what the job waits for.
 //!
 //! A job pays only for its own faults. When its worker or the storage fails, it is *deferred*: it
-//! returns to the queue with a backoff, as often as it takes. Recorded from feature level 26 on.
+//! returns to the queue with a backoff. Recorded from feature level 26 on, and limited from 27 on.
 
 use crate::blame::Cause;
 use crate::job::{Job, JobId, Phase};
 use crate::roster::NodeId;
 use crate::state::State;
 use std::collections::BTreeSet;
+
+/// A job fails at this deferral, with its last error. That takes at least an hour.
+pub const DEFERRALS_MAX: u32 = 100;
+/// A job that has lost so many leases fails when it loses another: it may be what ends its workers.
+pub const LOST_LEASES_MAX: u32 = 32;
 
 /// Bytes of a setback's error. A whole backlog may have one each.
 pub(crate) const ERROR_BYTES_MAX: usize = 384;
@@ -16,7 +21,7 @@ pub(crate) const ERROR_BYTES_MAX: usize = 384;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Setbacks {
-    /// The leases whose worker fell silent, was restarted or was removed.
+    /// The leases whose worker fell silent, was restarted or was removed, or whose engine was killed.
     pub lost_leases: u32,
     /// How often it was deferred.
     pub deferrals: u32,

@@ -7,6 +7,7 @@ use crate::cluster::Cluster;
 use crate::fair::PRIORITIES;
 use crate::file_names::FileNames;
 use crate::fleet::Fleet;
+use crate::history::History;
 use crate::job::{Job, JobId, Phase};
 use crate::keys::KeyRecord;
 use crate::limits::{FEATURES, FEATURES_FIRST, PRIORITY_MAX};
@@ -99,6 +100,8 @@ pub struct Snapshot {
     pub file_names: BTreeMap<Arc<str>, FileNames>,
     /// The replies to the newest identified commands. Empty below feature level 27.
     pub requests: BTreeMap<RequestId, Reply>,
+    /// Empty below feature level 27.
+    pub history: History,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -169,6 +172,7 @@ impl State {
             setbacks: self.setbacks.clone().into_iter().collect(),
             file_names: self.file_names.clone().into_iter().collect(),
             requests: self.requests.clone().into_iter().collect(),
+            history: self.history.clone(),
             reference_models: self.reference_models.clone().into_iter().collect(),
         }
     }
@@ -208,6 +212,7 @@ impl State {
             setbacks: snapshot.setbacks.into_iter().collect(),
             file_names: snapshot.file_names.into_iter().collect(),
             requests: snapshot.requests.into_iter().collect(),
+            history: snapshot.history,
             reference_models: snapshot.reference_models.into_iter().collect(),
             nodes: snapshot.nodes.into_iter().collect(),
             ..State::default()
@@ -226,6 +231,7 @@ impl State {
         state.webhooks.records = snapshot.webhooks.into_iter().collect();
         state.webhooks.used_ids = snapshot.webhook_ids.into_iter().collect();
         state.restore_jobs(snapshot.jobs)?;
+        state.history.leases.clone().keys().for_each(|job| state.index_dates(*job));
         let offers = state.leases.iter().filter(|(_, job)| snapshot.offers.contains(job));
         state.offers = offers.copied().collect();
         audit::check_records(&state)?;

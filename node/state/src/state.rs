@@ -13,6 +13,7 @@ use crate::command::{Submit, TenantKey};
 use crate::features;
 use crate::file_names::FileNames;
 use crate::fleet::Fleet;
+use crate::history::History;
 use crate::job::{ArtifactRef, Digest, Job, JobId, Phase};
 use crate::keys::{KeyRecord, Keys};
 use crate::lease::Lease;
@@ -73,7 +74,10 @@ pub struct State {
     pub(crate) webhooks: Webhooks,
     // The leases whose slots are on offer.
     pub(crate) offers: OrdSet<(NodeId, JobId)>,
+    pub(crate) history: History,
     // Derived.
+    // The jobs with a lease record that lacks a time.
+    pub(crate) undated: OrdSet<JobId>,
     pub(crate) leases: OrdSet<(NodeId, JobId)>,
     // Without the requests to served models.
     pub(crate) ended: Ended,
@@ -507,6 +511,10 @@ impl State {
 
     pub(crate) fn is_resilient(&self) -> bool {
         self.features.0 >= features::RESILIENCE
+    }
+
+    pub(crate) fn records_facts(&self) -> bool {
+        self.features.0 >= features::RECORDED_FACTS
     }
 
     pub(crate) fn ageing(&self, queue: &FairQueue) -> Ageing {

@@ -14,6 +14,7 @@ use crate::command::{
 use crate::erasure::{ErasureStep, STEP_FILES_MAX};
 use crate::features;
 use crate::fleet::FleetChange;
+use crate::history::HistoryChange;
 use crate::job::{ArtifactRef, JobId};
 use crate::lease::FencingToken;
 use crate::limits::{
@@ -50,6 +51,8 @@ pub(crate) fn check_at(command: &Command, level: u32) -> Result<(), Refusal> {
             check_node("node", assign.node)
         }
         Command::Defer(fail, cause) => check_deferral(fail, *cause),
+        Command::LoseLease(fail) => check_deferral(fail, Cause::Worker),
+        Command::ChangeHistory(HistoryChange::Date { leader, .. }) => check_node("leader", *leader),
         Command::Complete(complete) => check_complete(complete, level),
         Command::Fail(fail)
         | Command::FailExternal(fail)
@@ -57,6 +60,7 @@ pub(crate) fn check_at(command: &Command, level: u32) -> Result<(), Refusal> {
         | Command::TooLarge(fail, _) => check_holder(fail.job, fail.token),
         Command::Revoke(Revoke { job, token, .. })
         | Command::Decline(job, token)
+        | Command::ChangeHistory(HistoryChange::Resume { job, token, .. })
         | Command::OfferSlot(job, token) => check_holder(*job, *token),
         Command::Cancel(cancel) => check_job(cancel.job),
         Command::Forget(forget) => count("jobs", forget.jobs.len(), 0..=FORGET_JOBS_MAX),

@@ -145,7 +145,7 @@ async fn all_restart_at_once_and_nothing_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_engine_costs_an_attempt_not_the_peer() {
+async fn a_killed_engine_costs_a_lease_and_neither_an_attempt_nor_the_node() {
     let cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
     let client = cluster.client();
     let wanted = slow(picture(PROMPT, 4, 0));
@@ -157,7 +157,7 @@ async fn a_killed_engine_costs_an_attempt_not_the_peer() {
     rustix::process::kill_process(engine, rustix::process::Signal::KILL).unwrap();
 
     let (drawn, _) = client.run(&wanted, |_, _| ()).await.expect("the next engine draws it");
-    assert_eq!((drawn.attempts, drawn.leases), (1, 2));
+    assert_eq!((drawn.attempts, drawn.leases), (0, 2));
     assert_eq!(cluster.pid(1), peer);
     assert_ne!(cluster.engines(1), engines);
 }

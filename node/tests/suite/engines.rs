@@ -47,7 +47,7 @@ async fn one_peer_draws_two_jobs_at_a_time_and_goes_on_with_one_engine() {
     cluster.signal_engine(1, Signal::KILL);
     slots(&client, 1).await;
     let jobs = ends(&client, &[first, second]).await;
-    assert_eq!(jobs.iter().map(|job| job.attempts).sum::<u32>(), 1, "one of two is disturbed");
+    assert_eq!(jobs.iter().map(|job| job.leases).sum::<u32>(), 3, "one of two is disturbed");
     slots(&client, 2).await;
 }
 

@@ -83,7 +83,8 @@ async fn draw_and_fail(cluster: &Cluster, client: &Client) -> JobId {
     let long = picture(PROMPT, 8, 50).images(16);
     client.submit_request(&long).await.unwrap();
     let drawn = until(client, long.get_job_id(), |event| denoising(event, 1)).await;
-    cluster.signal_engine(drawn.job.node.unwrap(), Signal::KILL);
+    // It looks like a crash. A kill would cost no attempt.
+    cluster.signal_engine(drawn.job.node.unwrap(), Signal::USR1);
     let ended = client.follow(long.get_job_id(), |_, _| ()).await;
     assert!(matches!(ended, Err(GenerateError::Failed(_))), "{ended:?}");
     long.get_job_id()

@@ -130,7 +130,8 @@ async fn a_job_that_fails_waits_then_becomes_a_dead_letter_and_is_retried() {
             |event: &atelier_client::Event| denoising(event, 1) && event.job.leases == attempt;
         until(&client, wanted.get_job_id(), draws).await;
         let engine = Pid::from_raw(cluster.engines(1)[0] as i32).unwrap();
-        kill_process(engine, Signal::KILL).unwrap();
+        // It looks like a crash. A kill would cost no attempt.
+        kill_process(engine, Signal::USR1).unwrap();
         if attempt == 1 {
             let waits =
                 until(&client, wanted.get_job_id(), |event| event.job.retry_at_ms.is_some()).await;

@@ -111,12 +111,31 @@ async fn pictures_survive_kills_at_random_steps() {
             0 => without += 1,
             resumed => redone.push(lost.reached.saturating_sub(resumed)),
         }
+        check_history(&client, job.job, (worker, blow), again.resumed).await;
         if blow == Blow::Freeze {
             cluster.thaw(worker);
         }
         cluster.start_all();
     }
     judge(&mut redone, without, kills, begun.elapsed());
+
+    let events = client.cluster_events().await.unwrap();
+    let has = |kinds: &[&str]| events.iter().any(|event| kinds.contains(&&*event.kind));
+    assert!(has(&["leader_elected"]) && has(&["node_down", "node_restarted"]), "{events:?}");
+}
+
+/// Checks that the job's leases show what has happened to it.
+async fn check_history(client: &Client, job: JobId, (worker, blow): (u64, Blow), resumed: u32) {
+    let info = client.job_info(job).await.unwrap();
+    let leases = info.lease_history();
+    let cause = if blow == Blow::Engine { "engine_lost" } else { "worker_silent" };
+    let lost = leases.iter().find(|it| it.node == worker && it.cause.as_deref() == Some(cause));
+    let (lost, last) = (lost.unwrap_or_else(|| panic!("{leases:?}")), leases.last().unwrap());
+
+    assert_eq!((last.cause.as_deref(), last.resumed_step), (Some("succeeded"), resumed));
+    let times = [lost.started_ms, lost.ended_ms, last.ended_ms].map(Option::unwrap);
+    assert!(times.is_sorted(), "{leases:?}");
+    assert_eq!(info.attempts, 0, "it has lost no attempt");
 }
 
 fn judge(redone: &mut [u32], without: usize, kills: u64, took: Duration) {

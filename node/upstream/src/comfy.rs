@@ -29,7 +29,7 @@ use crate::health::read_key;
 use crate::server::{Checks, Server};
 use crate::transport::Unavailable;
 use atelier_engine::pool::workflow_of;
-use atelier_engine::port::{Delivery, EngineError, EngineEvent, Output, Work, WorkError};
+use atelier_engine::port::{Delivery, EngineError, EngineEvent, Output, Symptom, Work, WorkError};
 use atelier_state::blame::Cause;
 use atelier_state::pools::Protocol;
 use bytes::Bytes;
@@ -88,9 +88,6 @@ struct Memory {
     has_restarted: bool,
     /// From then on, another worker's prompt is no leftover, and is left alone.
     was_ever_admitted: bool,
-    /// The error of the last workflow, if the server's disk or GPU caused it. A probe uses too
-    /// little of either to find that.
-    server_error: Option<String>,
 }
 
 impl Comfy {
@@ -179,7 +176,6 @@ impl Comfy {
             self.paid_key().await.inspect_err(|cause| self.withdraw(cause)).map_err(unfit)?;
         let (worker, offers) = (&*self.id, &self.offers);
         let run = Run { client: &client, worker, offers, events, silence_max, delivery, paid_key };
-        memory.server_error = None;
         let ended = stop.run_until_cancelled(run.workflow(request, &work.inputs, memory)).await;
         let error = match ended {
             Some(Ok(outputs)) => return Ok(outputs),
@@ -227,10 +223,12 @@ impl Comfy {
             Failure::Lost(_) | Failure::Silent(_) => {
                 self.needs_probe.store(true, Ordering::SeqCst);
                 self.withhold();
-                // A workflow's own slow node looks the same as a dead executor.
-                let is_silent = matches!(failure, Failure::Silent(_));
-                let cause = if is_silent { Cause::PresumedRequest } else { Cause::Worker };
-                WorkError::from(EngineError::Crashed(text)).caused_by(cause)
+                let error = WorkError::from(EngineError::Crashed(text));
+                match failure {
+                    // A workflow's own slow node looks the same as a dead executor.
+                    Failure::Silent(_) => error.caused_by(Cause::PresumedRequest),
+                    _ => error.with_symptom(Symptom::Vanished),
+                }
             }
         }
     }

@@ -3,24 +3,25 @@
 //! Cancelling an attempt closes its connection. SGLang and stable-diffusion.cpp finish the request
 //! anyway, and so does vLLM-Omni for an edit. The next request then waits on the server.
 
+mod probe;
 mod request;
 mod response;
 mod target;
 #[cfg(test)]
 mod tests;
 
+use self::probe::Shape;
 use self::request::Request;
 use self::target::Target;
 use crate::server::{Checks, Server};
 use crate::transport::{Unavailable, describe, read_within};
 use atelier_engine::pool::images_of;
-use atelier_engine::port::{EngineError, EngineEvent, Inputs, Output, Work, WorkError};
+use atelier_engine::port::{EngineError, EngineEvent, Inputs, Output, Symptom, Work, WorkError};
 use atelier_openai::error_message;
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
 use atelier_state::Warning;
 use atelier_state::blame::Cause;
-use atelier_state::registry::PROBE_PROMPTS;
 use atelier_state::warning::bounded;
 use reqwest::StatusCode;
 use reqwest::header::RETRY_AFTER;
@@ -34,15 +35,17 @@ use tokio_util::sync::CancellationToken;
 const IMAGE_BYTES_MAX: usize = 48 * 1024 * 1024;
 /// The least pause before an overloaded server is asked again.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// How long a job waits for an overloaded server. It then returns to the queue, using no attempt.
-const OVERLOADED_MAX: Duration = Duration::from_secs(30);
+/// The longest, whatever its `Retry-After` says.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// How long a job waits for an overloaded server. It then returns to the queue.
+const OVERLOADED_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct Images {
     server: Arc<Server>,
     /// `None` while the server is unavailable.
     target: watch::Sender<Option<Arc<Target>>>,
-    /// The last job that has succeeded. Some servers only edit, or fail at their default size.
-    example: watch::Sender<(wire::PoolImages, Inputs)>,
+    /// Of the last job that has succeeded. Some servers only edit, or fail at their default size.
+    shape: watch::Sender<Shape>,
 }
 
 /// A whole response.
@@ -54,7 +57,7 @@ struct Reply {
 
 impl Images {
     pub(crate) fn new(server: Arc<Server>) -> Images {
-        Images { server, target: watch::Sender::new(None), example: watch::Sender::default() }
+        Images { server, target: watch::Sender::new(None), shape: watch::Sender::default() }
     }
 
     pub(crate) async fn attempt(
@@ -69,10 +72,9 @@ impl Images {
 
     /// Has the server generate one image like its last. A refusal shows that it works, too.
     pub(crate) async fn probe(&self) -> Result<(), EngineError> {
-        let (mut job, inputs) = self.example.borrow().clone();
-        let image = job.image.get_or_insert_default();
-        image.prompt = PROBE_PROMPTS[0].to_owned();
-        image.images = 1;
+        let shape = *self.shape.borrow();
+        let made = off_runtime(move || shape.probe().map_err(|error| failed(error.to_string())));
+        let (job, inputs) = made.await.map_err(|failed| failed.error)?;
 
         match self.request(job, inputs).await {
             Err(failed) if !failed.is_final && failed.cause != Cause::Capacity => Err(failed.error),
@@ -85,8 +87,9 @@ impl Images {
             let text = format!("this node cannot run {} jobs", work.kind);
             return Err(EngineError::Refused(text).into());
         };
-        let outputs = self.request_all(job.clone(), &work.inputs).await?;
-        self.example.send_replace((job, work.inputs));
+        let shape = Shape::of(&job);
+        let outputs = self.request_all(job, &work.inputs).await?;
+        self.shape.send_replace(shape);
         Ok(outputs)
     }
 
@@ -133,9 +136,9 @@ impl Images {
                 return off_runtime(move || response::outputs(&reply.body, &request)).await;
             }
             self.check_overloaded(&reply).await?;
-            sleep(reply.retry_after.clamp(PAUSE_MIN, OVERLOADED_MAX)).await;
+            sleep(reply.retry_after.clamp(PAUSE_MIN, PAUSE_MAX)).await;
             if Instant::now() >= limit {
-                return Err(EngineError::Unfit(reply.describe()).into());
+                return Err(failed(reply.describe()).with_symptom(Symptom::Shortage));
             }
         }
     }
@@ -156,7 +159,7 @@ impl Images {
             exchanged = exchanged => Some(exchanged),
             () = self.server.timed_out() => None,
         };
-        let (was_begun, reason) = match exchanged {
+        let (was_begun, symptom, reason) = match exchanged {
             Some(Ok(Some(reply))) => return Ok(reply),
             Some(Ok(None)) => {
                 let text = format!("the upstream's response has more than {bytes_max} bytes");
@@ -164,13 +167,17 @@ impl Images {
             }
             Some(Err(error)) => {
                 let was_begun = !error.is_connect();
-                (was_begun, format!("the connection to the upstream failed: {}", describe(error)))
+                let reason = format!("the connection to the upstream failed: {}", describe(error));
+                (was_begun, Symptom::Vanished, reason)
             }
-            None => (true, "the upstream timed out; see engine.upstream_timeout_ms".to_owned()),
+            None => {
+                let reason = "the upstream timed out; see engine.upstream_timeout_ms";
+                (true, Symptom::Plain, reason.to_owned())
+            }
         };
         // If the server is down, the node withdraws its slots before the job is retried.
         let is_down = !self.server.recheck().await;
-        Err(if is_down && !was_begun { unavailable() } else { EngineError::Crashed(reason).into() })
+        Err(if is_down && !was_begun { unavailable() } else { crashed(reason, symptom) })
     }
 
     /// Returns the attempt's error for any error status but overload.
@@ -179,7 +186,9 @@ impl Images {
         // A check shows whether the server's health, the key or the model's name is the cause.
         let is_ready = status == 429 || self.server.recheck().await;
         match status {
-            400..=499 | 503 if !is_ready => Err(unavailable()),
+            400..=499 if !is_ready => Err(unavailable()),
+            // The job may be what has made it unavailable, so that must be counted.
+            503 if !is_ready => Err(crashed(reply.describe(), Symptom::Vanished)),
             429 | 503 => Ok(()),
             // It lacks the endpoint, or the key is not for it. Another server may differ.
             401 | 403 | 404 | 405 | 501 => Err(WorkError::declined(reply.describe())),
@@ -229,6 +238,10 @@ async fn off_runtime<T: Send + 'static>(
 /// succeeds.
 fn failed(reason: String) -> WorkError {
     WorkError::from(EngineError::Failed(reason)).caused_by(Cause::PresumedRequest)
+}
+
+fn crashed(reason: String, symptom: Symptom) -> WorkError {
+    WorkError::from(EngineError::Crashed(reason)).with_symptom(symptom)
 }
 
 fn unavailable() -> WorkError {

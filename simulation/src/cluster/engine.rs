@@ -10,7 +10,7 @@ use crate::checkers::capacity::TOO_LARGE;
 use crate::world::Trouble;
 use atelier_engine::port::{
     ControlNetCapacity, Engine, EngineCheckpoint, EngineError, EngineEvent, EngineState,
-    EngineStep, Output, Point, StageTimes, StoredVersion, Work, WorkError,
+    EngineStep, Output, Point, StageTimes, StoredVersion, Symptom, Work, WorkError,
 };
 use atelier_engine::text_to_image::{loras_of, pictures_of};
 use atelier_ports::tasks;
@@ -44,6 +44,8 @@ pub(super) const HUGE: &str = "tapestry";
 pub(super) const REFUSED_JOB: &str = "gibberish";
 /// A job with this word in its prompt fails on every engine, with an error that does not say why.
 pub(super) const FAULTY_JOB: &str = "poison";
+/// Until the faults end, a faulty job that also has this word gets its engine killed.
+pub(super) const LETHAL_JOB: &str = "venom";
 /// The error of a model version that is defective.
 pub(super) const DEFECTIVE_MODEL: &str = "the image is not a number";
 /// The first work number of the probes of health checks and rollouts.
@@ -130,6 +132,14 @@ impl Device {
     pub(super) fn note_outcome<T>(&self, outcome: &Result<T, EngineError>) {
         let has_failed = !matches!(outcome, Ok(_) | Err(EngineError::Stopped));
         self.has_failed.fetch_or(has_failed, Ordering::SeqCst);
+    }
+
+    /// Returns the error of an engine that knows that it was killed, if it has crashed.
+    pub(super) fn error_of(&self, error: EngineError) -> WorkError {
+        let is_killed = matches!(error, EngineError::Crashed(_))
+            && *self.trouble.borrow() == Some(Trouble::Crash);
+        let symptom = if is_killed { Symptom::Vanished } else { Symptom::Plain };
+        WorkError::from(error).with_symptom(symptom)
     }
 
     pub(super) fn states(&self) -> watch::Receiver<EngineState> {
@@ -259,16 +269,18 @@ pub(super) fn has_word(parameters: &[u8], word: &str) -> bool {
 }
 
 /// Checks that a job comes with its input images and LoRAs.
-fn check_inputs(work: &Work) -> Result<(), EngineError> {
-    let lacks = |what| Err(EngineError::Refused(format!("the engine did not get {what}")));
+fn check_inputs(work: &Work) -> Result<(), WorkError> {
+    let lacks = |what| Err(EngineError::Refused(format!("the engine did not get {what}")).into());
     for digest in pictures_of(&work.kind, &work.parameters) {
         if work.inputs.0.get(&digest).is_none_or(|png| blob_of(png).digest != digest) {
             return lacks("an input image");
         }
     }
     for blob in loras_of(&work.kind, &work.parameters).iter().flat_map(|files| files.blobs()) {
-        if !work.lora_paths.get(&blob.digest).is_some_and(|path| is_intact(path, blob.digest)) {
-            return lacks("an intact LoRA");
+        let Some(path) = work.lora_paths.get(&blob.digest) else { return lacks("a LoRA") };
+        // It may have been damaged since it was fetched. The real engine reports that so too.
+        if !is_intact(path, blob.digest) {
+            return Err(WorkError::storage(format!("{MADE}: a LoRA does not match its digest")));
         }
     }
     Ok(())
@@ -287,7 +299,6 @@ impl HostEngine {
             if !is_probe {
                 self.device.begin(request.parameters.clone());
             }
-            check_inputs(&request)?;
             let (model, replaced) = self.model().await?;
             let pace = self.device.pace(self.step, is_probe)?;
             let resumed = request
@@ -361,17 +372,27 @@ impl Engine for HostEngine {
                 return Err(WorkError::too_large(message, needed - spare));
             }
             if has_word(&request.parameters, FAULTY_JOB) {
+                let is_lethal = has_word(&request.parameters, LETHAL_JOB)
+                    && !self.device.is_healed.load(Ordering::SeqCst);
                 self.device.begin(request.parameters);
-                return Err(EngineError::Failed(format!("{MADE}: an internal error")).into());
+                let error =
+                    WorkError::from(EngineError::Failed(format!("{MADE}: an internal error")));
+                return Err(if is_lethal { error.with_symptom(Symptom::Vanished) } else { error });
             }
             let is_refused = has_word(&request.parameters, REFUSED_JOB);
             if is_refused && !self.device.is_healed.load(Ordering::SeqCst) {
                 self.device.begin(request.parameters);
                 return Err(EngineError::Refused(format!("{MADE}: an invalid prompt")).into());
             }
+            check_inputs(&request)?;
+
+            // Every second crash is a kill from outside.
+            let may_be_killed = request.work.is_multiple_of(2);
             let result = self.generate(request, events, stop).await;
             self.device.note_outcome(&result);
-            result.map_err(WorkError::from)
+            result.map_err(
+                |error| if may_be_killed { self.device.error_of(error) } else { error.into() },
+            )
         })
     }
 

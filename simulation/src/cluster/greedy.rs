@@ -3,7 +3,7 @@
 use super::clients::{job_id, submission};
 use super::context::{Context, retry};
 use super::deeds::{Deed, DeedKind};
-use super::engine::FAULTY_JOB;
+use super::engine::{FAULTY_JOB, LETHAL_JOB};
 use super::features::{Feature, Key, Task};
 use super::operator::configure;
 use super::plan::{Act, ActKind, Plan};
@@ -61,7 +61,7 @@ pub enum FloodKind {
     Starred,
     /// Jobs with a webhook. Some fail, and some are cancelled, deleted or redelivered.
     Webhooks,
-    /// Jobs that fail on every engine.
+    /// Jobs that fail on every engine. The first gets its engine killed.
     Faulty,
 }
 
@@ -227,7 +227,8 @@ pub(super) async fn submit(context: &Context, Flood { first, jobs, kind }: Flood
     };
     let job = |number: u64| {
         let job = submission(number).tenant(Key::Greedy.name());
-        job.prompt(format!("{subject} {number}"))
+        let is_lethal = kind == FloodKind::Faulty && number == numbers.start;
+        job.prompt(format!("{subject} {number}") + if is_lethal { LETHAL_JOB } else { "" })
             .keep(kind == FloodKind::Starred && number % 2 == 1)
     };
     let batch: Vec<JobRequest> = numbers.clone().map(job).collect();

@@ -1,6 +1,7 @@
 //! I59: a valid job without a deadline never fails, whatever has gone wrong around it.
+//! I65: every job ends, after a bounded number of runs.
 //!
-//! That every job ends is checked elsewhere. The plan says which jobs are valid. No error of an
+//! The plan says which jobs are valid. No error of an
 //! engine, a disk or a link excuses a failure.
 
 use super::context::Context;
@@ -9,18 +10,23 @@ use super::engine::{DEFECTIVE_MODEL, FAULTY_JOB, REFUSED_JOB, has_word};
 use super::rest::Broken;
 use super::sizes;
 use crate::checkers::pools::Truth;
-use atelier_state::features::RESILIENCE;
+use atelier_state::ending::Ending;
+use atelier_state::features::{RECORDED_FACTS, RESILIENCE};
 use atelier_state::pools::PoolChange;
-use atelier_state::{Author, Command, Job, LogIndex, NodeId, Phase, Reply, State};
-use std::collections::BTreeSet;
+use atelier_state::{Author, Command, Job, JobId, LogIndex, NodeId, Phase, Reply, State};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Replays the log, and names the first valid job that has failed.
+/// The manual allows 100 deferrals and 32 lost workers. The rest is for attempts and hand-overs.
+const RUNS_MAX: u32 = 150;
+
+/// Replays the log, and names the first valid job that has failed, or one that has run too often.
 pub(super) fn judge(context: &Context) -> Result<(), Broken> {
     let last = context.newest().map_or(LogIndex(0), |view| view.applied);
     let mut state = State::new();
     let mut last_older_entry = LogIndex(0);
     // The servers that a user can count on: they have been ready, and no operator has removed them.
     let mut servers = BTreeSet::new();
+    let mut runs = BTreeMap::new();
 
     for (index, entry) in (1..).zip(context.onlooker.log(last)) {
         if state.features() < RESILIENCE {
@@ -35,6 +41,8 @@ pub(super) fn judge(context: &Context) -> Result<(), Broken> {
                 follow_servers(&mut servers, command);
             }
 
+            count_run(&mut runs, &state, command)?;
+
             let job = command.failure().and_then(|(fail, _)| state.job(fail.job));
             let Some(job) = job.filter(|job| job.phase == Phase::Failed) else { continue };
             let is_promised = job.accepted > last_older_entry && job.finished.0 == index;
@@ -47,6 +55,27 @@ pub(super) fn judge(context: &Context) -> Result<(), Broken> {
             }
         }
         state.mark_applied(LogIndex(index));
+    }
+    Ok(())
+}
+
+/// Counts a lease that has ended without a result, unless its worker has declined it.
+fn count_run(
+    runs: &mut BTreeMap<(JobId, LogIndex), u32>,
+    state: &State,
+    command: &Command,
+) -> Result<(), Broken> {
+    let ending = command.ending().filter(|it| !matches!(it, Ending::TooLarge(..)));
+    let job = ending.and_then(|ending| state.job(ending.lease().0));
+    let Some(job) = job.filter(|_| state.features() >= RECORDED_FACTS) else { return Ok(()) };
+
+    let runs = runs.entry((job.id(), job.accepted)).or_default();
+    *runs += 1;
+    if *runs > RUNS_MAX {
+        return Err((
+            "bounded runs",
+            format!("job {} has run {runs} times", number_in_state(job.id())),
+        ));
     }
     Ok(())
 }

@@ -149,6 +149,8 @@ const FEATURE_BUGS: &[Entry] = &[
         "a new leader delivers only the webhooks of jobs that end in its own term"),
     feature("sick-worker-unprobed", FeatureBug::SickWorkerUnprobed,
         "a failure counts against the job although its worker fails every job"),
+    feature("lost-engine-uncounted", FeatureBug::LostEngineUncounted,
+        "a job that gets its engine killed returns to the queue for ever"),
     feature("storage-trouble-charged", FeatureBug::StorageTroubleCharged,
         "a job loses an attempt when no node can store its result or provide its input"),
     feature("departed-worker-forgotten", FeatureBug::DepartedWorkerForgotten,

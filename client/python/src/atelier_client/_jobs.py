@@ -13,7 +13,17 @@ from typing import Any, TypeVar, cast
 
 from . import _errors as errors
 from ._image import Download, Image
-from ._models import Event, EventType, FailedAttempt, Job, JobWarning, Progress, WorkflowInfo, parse
+from ._models import (
+    Event,
+    EventType,
+    FailedAttempt,
+    Job,
+    JobWarning,
+    LeaseRecord,
+    Progress,
+    WorkflowInfo,
+    parse,
+)
 from ._outputs import parse_outputs
 from ._progress import step_bar, waiting_note
 from ._request import Submission
@@ -243,6 +253,7 @@ def parse_job(data: Any, source: Callable[[str, int, str], Download]) -> Job:
         workflow=parse(WorkflowInfo, data["workflow"]) if data.get("workflow") else None,
         warnings=[parse(JobWarning, it) for it in data["warnings"]],
         failed_attempts=[parse(FailedAttempt, it) for it in data["failed_attempts"]],
+        lease_history=[parse(LeaseRecord, it) for it in data.get("lease_history", [])],
         loras={it["name"]: it.get("weight", 1.0) for it in data.get("loras", [])},
     )
 

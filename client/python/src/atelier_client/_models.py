@@ -40,6 +40,24 @@ class FailedAttempt:
 
 
 @dataclass(frozen=True, kw_only=True)
+class LeaseRecord:
+    """One lease of a job. Times are milliseconds since 1970, or 0 until they are recorded."""
+
+    number: int
+    """Which lease of the job it is, from 1."""
+    node: int
+    token: int
+    started_ms: int
+    ended_ms: int
+    cause: str
+    """Why it ended, such as `worker_silent` or `succeeded`; empty while it runs."""
+    resumed_image: int
+    """The images that were finished in the checkpoint from which it continued."""
+    resumed_step: int
+    """The finished steps of the next image."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class WorkflowInfo:
     """The workflow of a job."""
 
@@ -77,6 +95,8 @@ class Job:
     node: int
     attempt: int
     failed_attempts: list[FailedAttempt]
+    lease_history: list[LeaseRecord] = field(default_factory=list)
+    """Its last eight leases; empty while its first lease runs, or if that has ended the job."""
     retry_of: str
     token: int
     log_index: int

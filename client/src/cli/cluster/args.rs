@@ -123,3 +123,12 @@ pub(crate) struct RecoverArgs {
     #[arg(long, value_name = "PATH")]
     pub(crate) atelierd: Option<PathBuf>,
 }
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct StatusArgs {
+    /// Show the cluster's last events instead: elections, outages, breakers and region switches
+    #[arg(long)]
+    pub(crate) events: bool,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}

@@ -2,6 +2,7 @@
 
 pub(crate) mod args;
 mod backup;
+pub(crate) mod events;
 mod init;
 mod outcome;
 mod recover;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atelier_client::{ArchiveState, Artifact, Client, Job, JobInfo};
+use atelier_client::{ArchiveState, Artifact, Client, Job, JobInfo, LeaseRecord};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -62,6 +62,8 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
         rows.extend([("webhook", webhook.url), ("webhook state", webhook.state.to_string())]);
         rows.extend(webhook.error.map(|error| ("webhook error", error)));
     }
+    let leases = info.into_iter().flat_map(JobInfo::lease_history);
+    rows.extend(leases.map(|lease| ("lease", describe_lease(context, &lease))));
     for attempt in &job.failed_attempts {
         let when = attempt.failed_ms.map(moment);
         let text = format!("node {}, {}: {}", dash(attempt.node), dash(when), attempt.error);
@@ -96,4 +98,19 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
     let rows: Vec<_> = rows.into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
     context.output.table(&["field", "value"], &rows)?;
     Ok(Exit::Ok)
+}
+
+fn describe_lease(context: &Context, lease: &LeaseRecord) -> String {
+    let moment = |ms: Option<u64>| dash(ms.map(|ms| context.output.moment(ms)));
+    let mut text = format!("{}: node {}, {}", lease.number, lease.node, moment(lease.started_ms));
+    text += &match &lease.cause {
+        Some(cause) => format!(" to {}, {cause}", moment(lease.ended_ms)),
+        None => ", running".to_owned(),
+    };
+
+    match (lease.resumed_image, lease.resumed_step) {
+        (0, 0) => text,
+        (0, step) => format!("{text}, resumed after step {step}"),
+        (image, step) => format!("{text}, resumed after step {step} of image {}", image + 1),
+    }
 }

@@ -17,6 +17,11 @@ impl Members {
         self.read_status_of(context, Roster::All).await
     }
 
+    /// Adds the cluster's events, as this node knows them, to a status that a caller may see.
+    pub fn add_events(&self, status: &mut wire::StatusReply) {
+        status.events = convert::history::events(&self.replica.state());
+    }
+
     pub(crate) async fn read_status_of(
         &self,
         context: &RequestContext,
@@ -49,6 +54,7 @@ impl Members {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 state_digest: digest,
                 members,
+                events: Vec::new(),
                 findings: if tenant.is_some() {
                     Vec::new()
                 } else {

@@ -11,6 +11,7 @@ use crate::worker::ADVANCE_WAIT_MAX;
 use atelier_ports::view::View;
 use atelier_state::blame::Cause;
 use atelier_state::command::{Command, Expire, Fail};
+use atelier_state::ending::Ending;
 use atelier_state::job::JobId;
 use atelier_state::lease::FencingToken;
 use std::collections::BTreeMap;
@@ -49,7 +50,7 @@ impl Timekeeper {
                 let error = format!("the attempt ran longer than max_runtime_s {max_runtime_s}");
                 let (token, finished_ms) = (lease.token, at.wall_ms);
                 let fail = Fail { job, token, error, permanent: false, finished_ms };
-                fails.push(Command::end_attempt(fail, Cause::Request, &view.state));
+                fails.push(Ending::Failed(fail, Cause::Request).command_in(&view.state));
             }
         }
         self.running = running;

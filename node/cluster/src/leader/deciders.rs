@@ -216,7 +216,6 @@ fn job_of(command: &Command) -> Option<JobId> {
         Command::Assign(assign) => Some(assign.job),
         Command::Cancel(cancel) => Some(cancel.job),
         Command::Expire(expire) => Some(expire.job),
-        Command::Revoke(revoke) => Some(revoke.job),
-        _ => command.failure().map(|(fail, _)| fail.job),
+        _ => command.ending().map(|ending| ending.lease().0),
     }
 }

@@ -24,10 +24,12 @@ use crate::liveness::Liveness;
 use atelier_ports::view::View;
 use atelier_state::blame::Cause;
 use atelier_state::command::{Command, Fail, Revoke};
+use atelier_state::ending::Ending;
 use atelier_state::features;
 use atelier_state::job::{Job, JobId};
 use atelier_state::lease::{FencingToken, RevokeReason};
 use atelier_state::roster::NodeId;
+use atelier_state::setbacks::LOST_LEASES_MAX;
 use atelier_state::state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,10 +45,7 @@ pub struct Reaper {
 
 /// How many lease times a node is shunned.
 const SHUN_LEASES: u32 = 4;
-/// A job that has lost so many leases fails for good when it loses another: it may be what takes
-/// its workers down. Leases that it was deferred or declined in do not count.
-const LEASES_MANY: u32 = 32;
-/// The same whatever the holder does, for workers that are back before they are missed. No drains come to so many.
+/// As [`LOST_LEASES_MAX`] whatever the holder does, for workers that are back before they are missed. No drains come to so many.
 const LEASES_MAX: u32 = 1_000;
 
 impl Reaper {
@@ -65,16 +64,16 @@ impl Reaper {
             let leases = view.state.job(job).map_or(0, |job| suspect_leases(&view.state, job));
             let is_silent = now.saturating_sub(last) > timeout(&view.state, liveness, lease.node)
                 || liveness.has_left(now, lease.node);
-            if leases > LEASES_MAX || (is_silent && leases > LEASES_MANY) {
+            if leases > LEASES_MAX || (is_silent && leases > LOST_LEASES_MAX) {
                 let fail = fail(job, lease.token, leases, at.wall_ms);
-                ends.push(Command::end_attempt(fail, Cause::PresumedRequest, &view.state));
+                ends.push(Ending::Failed(fail, Cause::PresumedRequest).command_in(&view.state));
             } else if is_silent {
                 if liveness.is_alive(now, lease.node) {
                     let until = now + SHUN_LEASES * liveness.lease();
                     self.shunned.insert(lease.node, (lease.incarnation, until));
                 }
-                let reason = RevokeReason::Silent;
-                ends.push(Command::Revoke(Revoke { job, token: lease.token, reason }));
+                let revoke = Revoke { job, token: lease.token, reason: RevokeReason::Silent };
+                ends.push(Ending::Revoked(revoke).command_in(&view.state));
             }
         }
         self.confirmed = confirmed;

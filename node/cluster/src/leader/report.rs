@@ -3,6 +3,7 @@
 use super::reaper;
 use crate::liveness::Liveness;
 use atelier_ports::RaftStatus;
+use atelier_state::ending::Ending;
 use atelier_state::{Command, Job, NodeId, Reply, State};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,22 +45,18 @@ pub(super) fn log_decisions(commands: &[Command], replies: &[Reply]) {
             tracing::debug!(%refusal, ?command, "a suggestion was refused");
             continue;
         }
+        if let Some(ending) = command.ending() {
+            log_ending(&ending);
+            continue;
+        }
         match command {
             Command::Assign(assign) => {
                 let (job, worker) = (assign.job, assign.node);
                 tracing::debug!(%job, %worker, "assigns");
             }
-            Command::Revoke(revoke) => {
-                let (job, token) = (revoke.job, revoke.token);
-                tracing::warn!(%job, %token, reason = ?revoke.reason, "revokes a lease");
-            }
             Command::Forget(forget) => tracing::debug!(jobs = forget.jobs.len(), "forgets"),
             Command::Release(release) => tracing::debug!(jobs = release.jobs.len(), "releases"),
             Command::Expire(expire) => tracing::info!(job = %expire.job, "the deadline passed"),
-            Command::Fail(fail) | Command::FailExternal(fail) | Command::EndAttempt(fail, _) => {
-                let (job, token) = (fail.job, fail.token);
-                tracing::warn!(%job, %token, error = fail.error, "ends an attempt");
-            }
             Command::RemoveNode(remove) => {
                 tracing::info!(node = %remove.node, "removes an expired worker or a former member");
             }
@@ -77,6 +74,15 @@ pub(super) fn log_decisions(commands: &[Command], replies: &[Reply]) {
     }
 }
 
+fn log_ending(ending: &Ending) {
+    let (job, token) = ending.lease();
+    if let Ending::Revoked(revoke) = ending {
+        tracing::warn!(%job, %token, reason = ?revoke.reason, "revokes a lease");
+    } else if let Some((fail, _)) = ending.failure() {
+        tracing::warn!(%job, %token, error = fail.error, "ends an attempt");
+    }
+}
+
 /// Returns the jobs whose leases the commands revoke, with the timeouts of their holders.
 pub(super) fn revoked(
     commands: &[Command],
@@ -86,7 +92,7 @@ pub(super) fn revoked(
     let timeout = |node| reaper::timeout(state, liveness, node);
     let mut revoked = Vec::new();
     for command in commands {
-        if let Command::Revoke(revoke) = command
+        if let Some(Ending::Revoked(revoke)) = command.ending()
             && let Some(job) = state.job(revoke.job)
         {
             revoked.push((job.clone(), job.last_node.map_or(liveness.lease(), timeout)));

@@ -1,6 +1,7 @@
 //! Generates and times a rollout's probe images.
 
 use super::Shared;
+use crate::worker::run_probe;
 use atelier_engine::port::{Engine, EngineError, EngineInfo, ImageDefaults, Inputs, Work};
 use atelier_engine::text_to_image::{GUIDANCE_DEFAULT, JobSpec, SIDE_MIN};
 use atelier_proto::client::v1 as wire;
@@ -8,7 +9,6 @@ use atelier_state::ArtifactRef;
 use atelier_state::registry::{PROBE_MEDIA_TYPE, PROBE_PROMPTS, ProbeRun};
 use std::collections::BTreeMap;
 use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
 
 /// The longest side of a probe image: enough to judge it, at a quarter of the usual cost.
 const SIDE_MAX: u32 = 512;
@@ -47,7 +47,7 @@ pub(super) async fn run(
             lora_paths: BTreeMap::new(),
         };
         let (begun, (events, _)) = (clock.now(), mpsc::channel(1));
-        let image = engine.run(request, events, CancellationToken::new()).await?.pop();
+        let image = run_probe(engine, request, events).await?.pop();
         let elapsed_ms = u64::try_from((clock.now() - begun).as_millis()).unwrap_or(u64::MAX);
         let data = image.ok_or_else(|| EngineError::Failed("no image".to_owned()))?.data;
         let bytes = data.len() as u64;

@@ -3,11 +3,12 @@
 use super::uploads::{Stored, Uploads};
 use super::{LeaseKey, Link, labels};
 use atelier_artifacts::KeepError;
-use atelier_engine::port::{Delivery, Output, WorkError};
+use atelier_engine::port::{Delivery, Engine, EngineError, EngineEvent, Output, Work, WorkError};
 use atelier_state::ArtifactRef;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, ready};
 use std::sync::Arc;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio_util::sync::CancellationToken;
 
 /// The result of one attempt.
 pub(super) struct PoolDelivery {
@@ -56,5 +57,31 @@ impl Delivery for PoolDelivery {
     fn is_committed(&self) -> BoxFuture<'_, bool> {
         let mut is_committed = self.is_committed.clone();
         Box::pin(async move { is_committed.wait_for(|it| *it).await.is_ok() })
+    }
+}
+
+/// Runs a probe, which has no lease to store early outputs under.
+pub(crate) async fn run_probe(
+    engine: &dyn Engine,
+    work: Work,
+    events: mpsc::Sender<EngineEvent>,
+) -> Result<Vec<Output>, EngineError> {
+    let outputs = engine.deliver(work, events, CancellationToken::new(), Arc::new(Discard));
+    outputs.await.map_err(|failed| failed.error)
+}
+
+struct Discard;
+
+impl Delivery for Discard {
+    fn label(&self, file: Output) -> BoxFuture<'_, Output> {
+        Box::pin(ready(file))
+    }
+
+    fn store(&self, _: Output) -> BoxFuture<'_, Result<(), WorkError>> {
+        Box::pin(ready(Ok(())))
+    }
+
+    fn is_committed(&self) -> BoxFuture<'_, bool> {
+        Box::pin(ready(false))
     }
 }

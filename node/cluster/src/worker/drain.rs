@@ -2,8 +2,7 @@
 
 use super::Supervisor;
 use super::registration::Registered;
-use atelier_state::lease::RevokeReason;
-use atelier_state::{Command, Revoke};
+use atelier_state::ending::Ending;
 use futures_util::future::{join, join_all};
 use std::time::Duration;
 
@@ -36,7 +35,7 @@ impl Supervisor {
     }
 
     /// Asks each running attempt to hand its job over. The attempt stops at the next step, sends its
-    /// checkpoint to a peer and proposes Revoke. One that has its images completes instead.
+    /// checkpoint to a peer and returns its lease. One that has its images completes instead.
     fn hand_over_after(&self, grace: Duration) -> impl Future<Output = ()> + use<> {
         let requests: Vec<_> =
             self.running.values().map(|it| it.orders.hand_over.clone()).collect();
@@ -65,13 +64,13 @@ impl Supervisor {
 
         // Running attempts return their own leases.
         let mut revokes = Vec::new();
-        for lease in &link.part(&[]).leases {
+        let part = link.part(&[]);
+        for lease in &part.leases {
             let is_own = lease.incarnation == self.registration.incarnation();
             let is_running = self.running.contains_key(&(lease.job, lease.token));
             if is_own && !is_running {
-                let revoke =
-                    Revoke { job: lease.job, token: lease.token, reason: RevokeReason::Drained };
-                revokes.push(link.propose(Command::Revoke(revoke)));
+                revokes
+                    .push(link.propose(Ending::returned(lease.job, lease.token).command_of(&part)));
             }
         }
         for revoked in join_all(revokes).await {

@@ -22,8 +22,8 @@ pub use responses::AcceptTimes;
 pub(super) use speed::Stopwatch;
 
 use super::{LinkedParts, Signs};
-use atelier_engine::port::{Engine, EngineError, EngineInfo, EngineState, Output, WorkError};
-use atelier_state::blame::Penalty;
+use atelier_engine::port::{Engine, EngineError, EngineInfo, EngineState};
+use atelier_state::blame::{Cause, Penalty};
 use atelier_state::capacity::WorkerMemory;
 use atelier_state::fleet::FleetChange;
 use atelier_state::job::JobId;
@@ -75,26 +75,20 @@ impl Health {
         }
     }
 
-    /// Records the engine's result for a job.
-    pub(super) fn record_attempt(
-        &self,
-        job: JobId,
-        result: &Result<Vec<Output>, WorkError>,
-        stopwatch: Stopwatch,
-    ) {
+    /// Records that the engine has finished a job.
+    pub(super) fn job_succeeded(&self, stopwatch: Stopwatch) {
+        self.monitor().evidence.job_succeeded();
+        self.record_success(stopwatch, &Rules::of(&self.part().settings));
+    }
+
+    /// Records that it has not, and why.
+    pub(super) fn job_failed(&self, job: JobId, cause: Cause) {
         let (part, now) = (self.part(), self.parts.clock.now());
         let rules = Rules::of(&part.settings);
-        match result {
-            Ok(_) => {
-                self.monitor().evidence.job_succeeded();
-                self.record_success(stopwatch, &rules);
-            }
-            Err(WorkError { error: EngineError::Stopped | EngineError::Unfit(_), .. }) => {}
-            Err(error) => match part.consequences(job, error.cause).breaker {
-                Penalty::Always => self.monitor().breaker.job_failed(now, job, &rules),
-                Penalty::IfJobSucceeds => _ = self.monitor().unblamed.insert(job),
-                _ => {}
-            },
+        match part.consequences(job, cause).breaker {
+            Penalty::Always => self.monitor().breaker.job_failed(now, job, &rules),
+            Penalty::IfJobSucceeds => _ = self.monitor().unblamed.insert(job),
+            _ => {}
         }
     }
 
@@ -148,10 +142,10 @@ impl Health {
 
     fn due_report(&self, incarnation: u64) -> Option<WorkerHealth> {
         let (mut monitor, now) = (self.monitor(), self.parts.clock.now());
-        let part = self.parts.link.part(&Vec::from_iter(monitor.unblamed.iter().copied()));
+        let part = self.parts.link.part(&Vec::from_iter(monitor.followed()));
         let rules = Rules::of(&part.settings);
         monitor.settle_blame(now, &part, &rules);
-        self.parts.leases.follow(&monitor.unblamed);
+        self.parts.leases.follow(&monitor.followed());
         let accepted = self.parts.leases.accept_times().map(AcceptTimes::take);
         monitor.advance(now, accepted.unwrap_or_default(), &rules);
         self.is_current(&part, incarnation).then(|| monitor.report(now, part.health, part.peers))?

@@ -9,6 +9,9 @@ use atelier_artifacts::checkpoints::Checkpoint;
 use atelier_artifacts::{KeepError, Kept};
 use atelier_engine::port::{EngineStep, WorkError};
 use atelier_proto::peer::v1::AttemptTimes;
+use atelier_state::blame::Cause;
+use atelier_state::ending::Ending;
+use atelier_state::features;
 use atelier_state::part::Part;
 use atelier_state::{Command, Digest, Fail, FencingToken, JobId, LogIndex, NodeId, Reply, Submit};
 use bytes::Bytes;
@@ -81,8 +84,15 @@ pub trait LeaseLink: Send + Sync + 'static {
         end: CancellationToken,
     ) -> BoxFuture<'static, ()>;
 
-    /// Returns the command for a failed attempt, in the form that every node understands.
-    fn failure(&self, fail: Fail, error: &WorkError) -> Command;
+    /// Returns the command for a failed attempt. A worker no longer calls it.
+    #[doc(hidden)]
+    fn failure(&self, fail: Fail, error: &WorkError) -> Command {
+        let ending = match error.cause {
+            Cause::Capacity => Ending::TooLarge(fail, error.missing_bytes),
+            cause => Ending::Failed(fail, cause),
+        };
+        ending.command_at(features::CAUSES, false)
+    }
 
     /// Opens an attempt for those who watch its job.
     fn progress(&self, lease: LeaseKey) -> Progress;

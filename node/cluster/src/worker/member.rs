@@ -5,13 +5,11 @@ use super::{AcceptTimes, SupervisorParts, SupervisorSettings, heartbeat, space};
 use crate::proposer::{ProposeFailure, Proposer};
 use atelier_artifacts::checkpoints::Checkpoint;
 use atelier_artifacts::{Artifacts, KeepError, Kept};
-use atelier_engine::port::WorkError;
 use atelier_ports::view::ViewHandle;
 use atelier_ports::{Log, RaftStatus};
-use atelier_state::blame::Cause;
 use atelier_state::part::Part;
 use atelier_state::registry::VersionId;
-use atelier_state::{Command, Digest, Fail, JobId, LogIndex, Node, NodeId, Reply, State, Submit};
+use atelier_state::{Command, Digest, JobId, LogIndex, Node, NodeId, Reply, State, Submit};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
@@ -143,14 +141,6 @@ impl LeaseLink for MemberLeases {
                 never = reports => match never {},
             }
         })
-    }
-
-    fn failure(&self, fail: Fail, error: &WorkError) -> Command {
-        let state = &self.parts.log.view_handle().state();
-        match error.cause {
-            Cause::Capacity => Command::too_large(fail, error.missing_bytes, state),
-            cause => Command::end_attempt(fail, cause, state),
-        }
     }
 
     fn progress(&self, (job, token): LeaseKey) -> Progress {

@@ -1,7 +1,7 @@
 //! Workers that leave rotation and are probed back in. Time is paused.
 
 use crate::support::*;
-use atelier_engine::port::EngineError;
+use atelier_engine::port::{Engine, EngineError};
 use atelier_ports::blob_store::MemoryShelf;
 use atelier_proto::client::v1::TextToImage;
 use atelier_state::command::RaiseFeatures;
@@ -18,7 +18,10 @@ async fn start(engines: &[Arc<FakeEngine>]) -> (Arc<PerfectCluster>, Arc<TestPee
     start_at(features::REGIONS, engines).await
 }
 
-async fn start_at(level: u32, engines: &[Arc<FakeEngine>]) -> (Arc<PerfectCluster>, Arc<TestPeer>) {
+pub async fn start_at<E: Engine>(
+    level: u32,
+    engines: &[Arc<E>],
+) -> (Arc<PerfectCluster>, Arc<TestPeer>) {
     let cluster = PerfectCluster::new(Leads::Everyone);
     cluster.apply(Command::RaiseFeatures(RaiseFeatures { level }));
     // A voter that is never heard from keeps the leader from raising the level.

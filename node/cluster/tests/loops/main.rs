@@ -3,6 +3,7 @@
 #![allow(missing_docs, clippy::unwrap_used, unreachable_pub)]
 
 mod artifacts;
+mod blame;
 mod capacity;
 mod defaults;
 mod engine_link;

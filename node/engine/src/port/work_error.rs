@@ -3,10 +3,6 @@
 use super::EngineError;
 use atelier_state::blame::Cause;
 
-/// Ends the error of an engine that got a SIGKILL which its node did not send.
-pub(crate) const KILLED_FROM_OUTSIDE: &str =
-    "it was killed from outside, possibly for lack of memory";
-
 /// Why an attempt has no result, and who caused that.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{error}")]
@@ -20,6 +16,24 @@ pub struct WorkError {
     pub is_final: bool,
     /// The memory that the work lacked, if the cause is [`Cause::Capacity`].
     pub missing_bytes: u64,
+    /// What the type of the error suggests.
+    pub symptom: Symptom,
+}
+
+/// What an error's type or status suggests about its cause. It is only a hint: the outcomes of other
+/// jobs override it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Symptom {
+    /// Nothing.
+    Plain,
+    /// The engine was killed from outside, or its server has lost the work.
+    Vanished,
+    /// The server lacks memory, disk space or capacity, for this job or for all. A probe needs too
+    /// little to show that.
+    Shortage,
+    /// The type is used for the faults of a job and for those of a GPU alike.
+    Ambiguous,
 }
 
 impl WorkError {
@@ -40,9 +54,10 @@ impl WorkError {
         WorkError::from(EngineError::Failed(message)).caused_by(Cause::Storage)
     }
 
-    /// Whether the kernel or another process has killed the engine.
-    pub fn was_killed_from_outside(&self) -> bool {
-        matches!(&self.error, EngineError::Crashed(text) if text.ends_with(KILLED_FROM_OUTSIDE))
+    /// Replaces the symptom.
+    #[must_use]
+    pub fn with_symptom(self, symptom: Symptom) -> WorkError {
+        WorkError { symptom, ..self }
     }
 
     /// Replaces the cause.
@@ -69,6 +84,6 @@ impl From<EngineError> for WorkError {
             }
         };
         let is_final = matches!(error, EngineError::Refused(_));
-        WorkError { error, cause, is_final, missing_bytes: 0 }
+        WorkError { error, cause, is_final, missing_bytes: 0, symptom: Symptom::Plain }
     }
 }

@@ -5,9 +5,7 @@ use super::child::{ChildCommand, ChildSettings};
 use super::convert::ready_from_wire;
 use super::pipes::{Crash, Process};
 use super::work::{Answer, Carrier, Queued};
-use crate::port::{
-    CpuFallback, EngineError, EngineInfo, EngineState, SelfTestWarning, StoredVersion,
-};
+use crate::port::{CpuFallback, EngineInfo, EngineState, SelfTestWarning, StoredVersion};
 use crate::text_to_image::JobSpec;
 use atelier_proto::engine::v1::{self as wire, engine_reply::Reply};
 use atelier_state::registry::Manifest;
@@ -138,7 +136,7 @@ impl Keeper {
                     // Report the crash only now that the child has exited. The caller may be
                     // gone.
                     if let Some(answer) = owed {
-                        let _ = answer.send(Err(EngineError::Crashed(crash.to_string()).into()));
+                        let _ = answer.send(Err(crash.to_error()));
                     }
                 }
             }
@@ -175,13 +173,13 @@ impl Keeper {
         };
         self.pid.store(process.id(), Ordering::Relaxed);
         let end = self.serve(process).await;
-        let last_words = process.reap().await;
+        let exit = process.reap().await;
         *slot = None;
         match end {
-            End::StartFailed(crash) => End::StartFailed(crash.with(last_words)),
+            End::StartFailed(crash) => End::StartFailed(crash.with(exit)),
             End::WrongModel(error) => End::WrongModel(error),
             End::Died { crash, healthy, owed } => {
-                End::Died { crash: crash.with(last_words), healthy, owed }
+                End::Died { crash: crash.with(exit), healthy, owed }
             }
         }
     }

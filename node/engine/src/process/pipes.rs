@@ -6,7 +6,7 @@
 use super::frame::{FrameError, receive_frame, send_frame};
 use super::log_relay::LogRelay;
 use super::resource_usage;
-use crate::port::KILLED_FROM_OUTSIDE;
+use crate::port::{EngineError, Symptom, WorkError};
 use atelier_proto::engine::v1::{EngineReply, EngineRequest, engine_reply::Reply};
 use std::fmt;
 use std::os::unix::process::ExitStatusExt;
@@ -34,6 +34,8 @@ const EXIT_WAIT: Duration = Duration::from_secs(2);
 const BUSY_SHARE: u32 = 100;
 /// The signal that the kernel's out-of-memory killer sends.
 const SIGKILL: i32 = 9;
+/// The signal that `kill` sends by default. A node never sends it to its engine.
+const SIGTERM: i32 = 15;
 
 /// A killed child is waited for this long: one that hangs in its driver cannot be helped.
 const KILL_WAIT: Duration = Duration::from_secs(5);
@@ -42,12 +44,19 @@ const KILL_WAIT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Crash {
     what: String,
+    exit: Exit,
+}
+
+/// How a child has ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Exit {
     last_words: Option<String>,
+    is_killed_from_outside: bool,
 }
 
 impl Crash {
     pub(super) fn new(what: String) -> Crash {
-        Crash { what, last_words: None }
+        Crash { what, exit: Exit::default() }
     }
 
     pub(super) fn silent(silence: Duration) -> Crash {
@@ -70,15 +79,24 @@ impl Crash {
         Crash::new(format!("the engine sent {name} out of turn"))
     }
 
-    pub(super) fn with(self, last_words: Option<String>) -> Crash {
-        Crash { last_words, ..self }
+    pub(super) fn with(self, exit: Exit) -> Crash {
+        Crash { exit, ..self }
+    }
+
+    /// Returns the error of the work that the child was running.
+    pub(super) fn to_error(&self) -> WorkError {
+        let error = WorkError::from(EngineError::Crashed(self.to_string()));
+        match self.exit.is_killed_from_outside {
+            true => error.with_symptom(Symptom::Vanished),
+            false => error,
+        }
     }
 }
 
 impl fmt::Display for Crash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.what)?;
-        match &self.last_words {
+        match &self.exit.last_words {
             Some(words) => write!(f, "; its last words: {words}"),
             None => Ok(()),
         }
@@ -191,17 +209,17 @@ impl Process {
         self.kill().await
     }
 
-    /// Ends a failed child and returns its last words. One that closed its pipe may exit first.
-    pub(super) async fn reap(&mut self) -> Option<String> {
+    /// Ends a failed child and returns how it ended. One that closed its pipe may exit first.
+    pub(super) async fn reap(&mut self) -> Exit {
         let wait = if self.frames.is_closed() { EXIT_WAIT } else { Duration::ZERO };
         let exited = tokio::time::timeout(wait, self.child.wait()).await;
-        let last_words = self.kill().await?;
-        Some(match exited {
-            Ok(Ok(status)) if status.signal() == Some(SIGKILL) => {
-                format!("{last_words}; {KILLED_FROM_OUTSIDE}")
-            }
-            _ => last_words,
-        })
+        let signal = exited.ok().and_then(|status| status.ok()?.signal());
+
+        let mut last_words = self.kill().await;
+        if let Some(words) = last_words.as_mut().filter(|_| signal == Some(SIGKILL)) {
+            words.push_str("; it was killed from outside, possibly for lack of memory");
+        }
+        Exit { last_words, is_killed_from_outside: matches!(signal, Some(SIGKILL | SIGTERM)) }
     }
 
     /// Kills the child if it still lives, and returns how it ended and its last words.

@@ -26,32 +26,32 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
-/// Pieces of work that wait. The peer sends one at a time; a peer that sends more is made to wait.
+/// Pieces of work that wait. The node sends one at a time, and is made to wait if it sends more.
 const WORKS_WAITING_MAX: usize = 1;
-/// Orders that end in [`DrawFailure::Numeric`] with none drawn between them; the last one ends the engine. One alone may
-/// be the order's fault, and loading takes long.
+/// Orders that end in [`DrawFailure::Numeric`] without a success between them; the last one ends the engine.
+/// One alone may be the order's fault, and loading takes long.
 const NUMERIC_FAILURES_MAX: u32 = 3;
 /// Jobs that wait for the planner. Further ones are dropped.
 const PLANS_WAITING_MAX: usize = 8;
 
-/// What is told while an order is drawn.
+/// What an engine reports while it runs an order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Told {
     /// A step is done, or is where the order was resumed.
     Step(EngineStep),
-    /// Where another engine could go on.
+    /// Another engine could continue from here.
     Checkpoint(Point),
-    /// A picture is finished; each is told once, in order.
+    /// An image is finished. Each is reported once, in order.
     Picture(Output),
 }
 
-/// Takes what is told; false: stop, after a checkpoint if there is one to tell.
+/// Takes a report. If it returns false, the engine reports its checkpoint, if any, and stops.
 pub type Teller<'a> = dyn FnMut(Told) -> bool + 'a;
 
 /// Encodes and reports the last image of an order, without the device.
 pub type Encoder = Box<dyn FnOnce(&mut Teller<'_>) + Send>;
 
-/// Why an order was not drawn.
+/// Why an order has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DrawFailure {
     /// The order is at fault; another attempt would fail in the same way.
@@ -60,31 +60,31 @@ pub enum DrawFailure {
     /// This attempt failed.
     #[error("{0}")]
     Failed(String),
-    /// This attempt computed what is no picture; weights or device may be damaged.
+    /// This attempt computed values that are not an image; the weights or the GPU may be damaged.
     #[error("{0}")]
     Numeric(String),
-    /// The teller said to stop.
+    /// The [`Teller`] has returned false.
     #[error("stopped")]
     Stopped,
 }
 
-/// Why the loop ended before the peer closed the pipe.
+/// Why the loop ended before the node closed the pipe.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The peer sent what is no request, or the pipe failed.
+    /// The node sent an invalid request, or the pipe failed.
     #[error("requests: {0}")]
     Requests(FrameError),
-    /// An answer could not be written; the peer is gone.
+    /// A reply could not be written, because the node has ended.
     #[error("answers: {0}")]
     Answers(#[from] FrameError),
-    /// Nothing but [`DrawFailure::Numeric`] comes of it. The next engine loads the weights anew, and tests itself.
+    /// Every order ends in [`DrawFailure::Numeric`]. The next engine reloads the weights, and tests itself.
     #[error(
         "{NUMERIC_FAILURES_MAX} attempts in a row produced no image, so the engine restarts: {0}"
     )]
     Numeric(String),
 }
 
-/// The engine's end of the pipe, from start to end.
+/// The engine's end of the pipe to its node.
 #[derive(Debug)]
 pub struct EngineServer<W: Write> {
     answers: W,
@@ -108,16 +108,16 @@ impl<W: Write> EngineServer<W> {
         }
     }
 
-    /// Tells how far the model is read.
+    /// Reports how much of the model has been read.
     ///
     /// # Errors
-    /// When the peer is gone; end the process then.
+    /// The node has ended; end the process too.
     pub fn loading(&mut self, bytes: u64, bytes_total: u64) -> Result<(), FrameError> {
         let loading = wire::Loading { bytes, bytes_total };
         answer(&mut self.answers, Reply::Loading(loading))
     }
 
-    /// Notes how long one step and the decoding of 32×32 pixels took; the peer waits longer for a slow engine.
+    /// Notes how long one step and the decoding of 32×32 pixels took. The node waits longer for a slow engine.
     pub fn self_tested(&mut self, took: Duration) {
         self.self_test = took;
     }
@@ -155,7 +155,7 @@ impl<W: Write> EngineServer<W> {
     /// false.
     ///
     /// # Errors
-    /// As [`ServeError`] tells; end the process then.
+    /// See [`ServeError`]; end the process then.
     pub fn run<R, D>(self, requests: R, ready: &EngineInfo, draw: D) -> Result<(), ServeError>
     where
         R: Read + Send + 'static,
@@ -219,7 +219,7 @@ impl<W: Write> EngineServer<W> {
         answer(&mut self.answers, Reply::Ready(ready))?;
         let halt = Arc::new(Halt::default());
         let (orders, waiting) = mpsc::sync_channel(WORKS_WAITING_MAX);
-        // Not joined: it ends with the pipe, which the peer holds, or with the process.
+        // Not joined: it ends with the pipe, which the node holds, or with the process.
         thread::spawn({
             let (halt, plans) = (halt.clone(), self.plans);
             move || read_requests(requests, &halt, &orders, plans.as_ref())
@@ -259,7 +259,7 @@ fn serve<T>(
             Err(OrderError { failure: DrawFailure::Numeric(error), .. }) if is_plain => {
                 numeric_failures += 1;
                 if numeric_failures == NUMERIC_FAILURES_MAX {
-                    // Unanswered: else the peer would send the next job to an engine that ends.
+                    // No reply, or the node would send the next job to an engine that is exiting.
                     return Err(ServeError::Numeric(error.clone()));
                 }
             }
@@ -283,7 +283,7 @@ struct Requests {
 struct Answers<W>(Mutex<W>);
 
 impl<W: Write> Answers<W> {
-    /// Runs a part of an order, and passes on what it tells.
+    /// Runs a part of an order, and passes its reports on.
     fn report<T>(
         &self,
         work: u64,
@@ -320,10 +320,10 @@ impl<W: Write> Answers<W> {
     }
 }
 
-/// What the thread that draws is asked for.
+/// A request for the thread that runs the orders.
 enum Asked {
     Draw(Box<wire::Draw>),
-    /// A sign of life: it would not come from a thread that hangs.
+    /// A thread that hangs would not reply to it.
     Ping,
 }
 
@@ -335,7 +335,7 @@ struct Halt {
 
 #[derive(Debug, Default)]
 struct Halted {
-    // Holds one work at most but for a peer that stops what it never sent; bounded all the same.
+    // One at most, unless the node stops work that it never sent.
     works: BTreeSet<u64>,
     all: bool,
 }
@@ -391,7 +391,7 @@ fn read_requests(
                 let _ = plans.map(|plans| plans.try_send(job));
                 Ok(())
             }
-            // A request of a later version: nothing that this engine could answer.
+            // A request of a later version, which this engine cannot understand.
             Ok(Some(EngineRequest { request: None })) => Ok(()),
             Ok(None) => {
                 halt.all();

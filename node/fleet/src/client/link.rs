@@ -8,15 +8,12 @@ use atelier_artifacts::{KeepError, Kept};
 use atelier_cluster::proposer::ProposeFailure;
 use atelier_cluster::worker::{LeaseKey, LeaseLink, Link, Progress, Signs};
 use atelier_codec::{command_to_proto, reply_from_proto};
-use atelier_engine::port::WorkError;
 use atelier_ports::Purpose;
 use atelier_proto::peer::v1 as pb;
-use atelier_state::blame::Cause;
-use atelier_state::mutants::FeatureBug;
 use atelier_state::part::Part;
 use atelier_state::pools::PoolChange;
 use atelier_state::registry::{RegistryChange, RolloutStep};
-use atelier_state::{Command, Digest, Fail, JobId, LogIndex, NodeId, Reply};
+use atelier_state::{Command, Digest, JobId, LogIndex, NodeId, Reply};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -122,17 +119,6 @@ impl LeaseLink for Remote {
     ) -> BoxFuture<'static, ()> {
         self.signs.send_replace(Some(signs));
         Box::pin(std::future::ready(()))
-    }
-
-    /// A cluster that has such workers understands causes.
-    fn failure(&self, fail: Fail, error: &WorkError) -> Command {
-        match error.cause {
-            Cause::Capacity => Command::TooLarge(fail, error.missing_bytes),
-            Cause::Request if FeatureBug::ClientLimitCharged.is_on() => {
-                Command::EndAttempt(fail, Cause::Worker)
-            }
-            cause => Command::EndAttempt(fail, cause),
-        }
     }
 
     fn progress(&self, lease: LeaseKey) -> Progress {

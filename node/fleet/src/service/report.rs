@@ -14,6 +14,7 @@ use atelier_engine::port::ImageDefaults;
 use atelier_engine::text_to_image::{SIDE_MAX, SIDE_MULTIPLE, STEPS_MAX, check_side, pixel_steps};
 use atelier_proto::peer::v1 as pb;
 use atelier_state::auth::Caller;
+use atelier_state::ending::Ending;
 use atelier_state::fleet::{FleetChange, ModelDefaults};
 use atelier_state::limits::ERROR_BYTES_MAX;
 use atelier_state::pools::PoolChange;
@@ -58,9 +59,8 @@ impl Service {
             return Ok(self.reply(worker, lease, (state.applied(), Reply::Refused(refusal))));
         }
         // Giving a lease back is not free, because the worker could get it again without end.
-        let current = lease.filter(|lease| {
-            !matches!(command, Command::Revoke(_)) && leased_job(&state, worker, *lease).is_ok()
-        });
+        let is_returned = matches!(command.ending(), Some(Ending::Revoked(_)));
+        let current = lease.filter(|it| !is_returned && leased_job(&state, worker, *it).is_ok());
         drop(state);
         match (current, &command) {
             (Some(lease), Command::OfferSlot(..)) => account.count_offer(lease, clock.now())?,
@@ -126,9 +126,8 @@ fn check_allowed(state: &State, worker: NodeId, command: &Command) -> Result<(),
 fn lease_of(command: &Command) -> Option<LeaseKey> {
     match command.action() {
         Command::Complete(complete) => Some((complete.job, complete.token)),
-        Command::Revoke(revoke) => Some((revoke.job, revoke.token)),
         Command::OfferSlot(job, token) => Some((*job, *token)),
-        other => other.failure().map(|(fail, _)| (fail.job, fail.token)),
+        other => other.ending().map(|ending| ending.lease()),
     }
 }
 
@@ -152,10 +151,6 @@ impl Review<'_> {
                 self.correct(inner)?;
             }
             Command::Complete(complete) => self.correct_result(complete)?,
-            Command::EndAttempt(fail, _) | Command::TooLarge(fail, _) | Command::Defer(fail, _) => {
-                fail.error = sanitize::text(&fail.error, ERROR_BYTES_MAX);
-                fail.finished_ms = self.now_ms;
-            }
             Command::RegisterNode(it) => check_engine(&it.class, &it.model)?,
             Command::ChangePools(change) => match &**change {
                 PoolChange::Register(it, _) => check_engine(&it.class, &it.model)?,
@@ -175,7 +170,15 @@ impl Review<'_> {
                 it.author = author;
                 self.correct_registry(&mut it.change)?;
             }
-            _ => {}
+            other => {
+                if let Some(mut ending) = other.ending()
+                    && let Some(fail) = ending.fail_mut()
+                {
+                    fail.error = sanitize::text(&fail.error, ERROR_BYTES_MAX);
+                    fail.finished_ms = self.now_ms;
+                    *other = ending.command_in(self.state);
+                }
+            }
         }
         Ok(())
     }

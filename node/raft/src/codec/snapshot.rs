@@ -12,6 +12,7 @@ use atelier_codec::command::{
 };
 use atelier_codec::erasure::erasures_from_proto;
 use atelier_codec::fleet::{fleet_from_proto, fleet_to_proto, usage_from_proto, usage_to_proto};
+use atelier_codec::history::{history_from_proto, history_to_proto};
 use atelier_codec::pools::{
     file_names_from_proto, file_names_to_proto, pool_from_proto, pool_to_proto,
 };
@@ -241,6 +242,7 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         setbacks: snapshot.setbacks.iter().map(setbacks_to_proto).collect(),
         named_files: snapshot.file_names.iter().flat_map(file_names_to_proto).collect(),
         requests: snapshot.requests.iter().map(applied_to_proto).collect(),
+        history: history_to_proto(&snapshot.history),
         trail: snapshot.trail.iter().map(act_to_proto).collect(),
         cluster: (snapshot.features >= features::CLUSTER_ID)
             .then(|| cluster_to_proto(&snapshot.cluster)),
@@ -282,6 +284,7 @@ fn state_from_proto(
     state.setbacks = decode_all(snapshot.setbacks, setbacks_from_proto)?.into_iter().collect();
     state.file_names = file_names_from_proto(snapshot.named_files);
     state.requests = decode_all(snapshot.requests, applied_from_proto)?.into_iter().collect();
+    state.history = history_from_proto(snapshot.history.unwrap_or_default())?;
     state.marked = LogIndex(snapshot.marked);
     state.trail = snapshot.trail.into_iter().map(act_from_proto).collect();
     state.auth = Arc::new(auth_from_proto(snapshot.auth.unwrap_or_default())?);

@@ -23,6 +23,8 @@ impl State {
             ClusterChange::Restore(at_ms) => {
                 Arc::make_mut(&mut self.cluster).restored_ms = *at_ms;
                 self.repeat_unfinished_webhooks();
+                // The terms begin again.
+                self.history.term = 0;
             }
             ClusterChange::Erase(scope, step) => self.erase(index, scope, step)?,
             ClusterChange::ReportSpace(node, space) => {

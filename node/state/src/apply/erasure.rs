@@ -1,7 +1,6 @@
 //! Applies the steps of an erasure.
 
 use crate::erasure::{ERASURES_MAX, ErasureStep, FILES_MAX, STEP_FILES_MAX, Scope};
-use crate::features;
 use crate::file_names::NamedFile;
 use crate::job::Digest;
 use crate::reply::{LogIndex, Refusal};
@@ -66,13 +65,13 @@ impl State {
     }
 
     fn add_erased_files(&mut self, index: LogIndex, scope: &Scope, files: &[Digest]) {
+        let records_facts = self.records_facts();
         let erasures = &mut Arc::make_mut(&mut self.cluster).erasures;
         let listed: usize = erasures.values().map(|it| it.files.len()).sum();
         let erasure = &mut erasures[scope];
         // The list locates a job's index objects, so other erasures must not use up its capacity.
-        let has_reserve = scope.job.is_some()
-            && erasure.files.len() < STEP_FILES_MAX
-            && self.features.0 >= features::RECORDED_FACTS;
+        let has_reserve =
+            scope.job.is_some() && erasure.files.len() < STEP_FILES_MAX && records_facts;
         let capacity = if has_reserve { files.len() } else { FILES_MAX.saturating_sub(listed) };
 
         for file in files.iter().take(capacity) {

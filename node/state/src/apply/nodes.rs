@@ -1,7 +1,9 @@
 //! The roster: who may hold leases.
 
 use crate::command::{AllocateNode, RegisterNode, RemoveNode, SetNode};
+use crate::events::{Event, EventKind};
 use crate::features;
+use crate::history::LeaseEnd;
 use crate::job::JobId;
 use crate::limits;
 use crate::mutants::{self, FeatureBug, Mutant};
@@ -61,6 +63,10 @@ impl State {
             Some(_) => {}
         }
         let is_restarted = known.is_some_and(|known| register.incarnation > known.incarnation);
+        let is_unnoticed_restart = is_restarted
+            && known.is_some_and(Node::is_registered)
+            && !self.is_ephemeral(register.node)
+            && !self.regions.unresponsive.contains(&register.node);
         let changes_queue = known.is_some_and(|known| register.serves != known.serves);
         // A restarted worker counts for its last served model until its upstream is ready.
         let keeps_model = self.features.0 >= features::SERVED_ROUTING
@@ -82,7 +88,12 @@ impl State {
         };
         assert!(node.is_registered());
         if is_restarted || changes_queue {
-            self.revoke_leases_of(register.node);
+            self.revoke_leases_of(register.node, LeaseEnd::WorkerRestarted);
+        }
+        if is_unnoticed_restart {
+            // A process takes its incarnation from the wall clock.
+            let kind = EventKind::NodeRestarted;
+            self.note_event(Event::of_node(kind, register.node, register.incarnation));
         }
         if changes_queue {
             self.leave_pool(register.node);
@@ -127,7 +138,7 @@ impl State {
             self.await_memory_of(node);
         }
 
-        self.revoke_leases_of(node);
+        self.revoke_leases_of(node, LeaseEnd::WorkerRemoved);
         self.unindex_speed(node);
         self.leave_pool(node);
         self.nodes.remove(&node);
@@ -164,11 +175,12 @@ impl State {
         Ok(Reply::Done)
     }
 
-    fn revoke_leases_of(&mut self, node: NodeId) {
+    fn revoke_leases_of(&mut self, node: NodeId, end: LeaseEnd) {
         let jobs: Vec<JobId> = self.leases_of(node).map(|(job, _)| job).collect();
         assert!(jobs.len() <= limits::SLOTS_MAX as usize);
         for job in jobs {
             self.lose_lease(job);
+            self.explain_lease_end(job, end, 0);
         }
         assert_eq!(self.leased_count_of(node), 0);
     }

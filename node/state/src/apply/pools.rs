@@ -8,6 +8,7 @@ use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::NodeId;
 use crate::state::State;
 use crate::trail::{Author, TrailRecord};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A new job has one part in so many of a pool's mean engine time.
@@ -46,7 +47,11 @@ impl State {
             }
             PoolChange::ReportContents(node, contents) => {
                 let name = self.pool_name_of(*node)?;
-                self.pools[&name].contents.insert(*node, *contents);
+                let before = self.pools[&name].contents.insert(*node, *contents);
+                if self.records_facts() && before.is_none() {
+                    let equals = self.pools[&name].workers_with(*contents).collect();
+                    self.reconsider_declines(*node, &equals);
+                }
                 self.stop_awaiting_like(*node, &name);
             }
             PoolChange::StopAwaiting(node) => {
@@ -194,8 +199,13 @@ impl State {
         for id in outdated {
             catalogs.remove(&id);
         }
-        catalogs.insert(node, digest);
-        self.undecline(node);
+        let is_first = catalogs.insert(node, digest).is_none();
+
+        // A new worker has reported its contents before, and keeps the declines of its equals.
+        let has_inherited = is_first && self.pools[&name].contents.contains_key(&node);
+        if !has_inherited || !self.records_facts() {
+            self.reconsider_declines(node, &BTreeSet::new());
+        }
         self.stop_awaiting_like(node, &name);
         Ok(())
     }
@@ -223,6 +233,12 @@ impl State {
 }
 
 impl Pool {
+    /// Walks the present and the awaited workers with these node classes and models.
+    fn workers_with(&self, contents: Digest) -> impl Iterator<Item = NodeId> {
+        let workers = self.contents.iter().chain(&self.awaited);
+        workers.filter(move |(_, own)| **own == contents).map(|(node, _)| *node)
+    }
+
     fn stop_awaiting(&mut self, node: NodeId) {
         self.awaited.remove(&node);
         self.drop_catalog(node);

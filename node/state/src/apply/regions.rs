@@ -1,6 +1,7 @@
 //! Applies changes of the regions and of worker health.
 
 use crate::command::ChangeRegions;
+use crate::events::{Event, EventKind};
 use crate::regions::{RELAPSES_MAX, RegionSwitch, Regions, RegionsChange, SwitchCause};
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::NodeId;
@@ -30,13 +31,43 @@ impl State {
             RegionsChange::Report(node, _) => Some(*node),
             _ => None,
         };
+        self.note_health(&command.change, command.author.at_ms);
+        let active = self.regions.active.clone();
         reporter.into_iter().for_each(|node| self.unindex_speed(node));
         let act = Arc::make_mut(&mut self.regions).change(&command.change, command.author.at_ms);
         reporter.into_iter().for_each(|node| self.index_speed(node));
         if let Some(act) = act {
             self.note_act(TrailRecord { index, act, author: command.author.clone() });
         }
+
+        let regions = Arc::clone(&self.regions);
+        if regions.active != active && !active.is_empty() && !regions.active.is_empty() {
+            let cause = regions.last_switch.as_ref().map_or(SwitchCause::Requested, |it| it.cause);
+            self.note_event(Event::of_switch(&regions.active, cause, command.author.at_ms));
+        }
         Ok(Reply::Done)
+    }
+
+    /// Records the event, if a change is about to open or close a breaker, or to miss or find a node.
+    fn note_health(&mut self, change: &RegionsChange, at_ms: u64) {
+        let (kind, node, was, is) = match *change {
+            RegionsChange::Report(node, health) => {
+                let was_open = self.regions.worker(node).breaker_open;
+                (EventKind::BreakerOpened, node, was_open, health.breaker_open)
+            }
+            RegionsChange::SetUnresponsive(node, is_down) => {
+                let kind = if self.is_ephemeral(node) {
+                    EventKind::WorkerDown
+                } else {
+                    EventKind::NodeDown
+                };
+                (kind, node, self.regions.unresponsive.contains(&node), is_down)
+            }
+            _ => return,
+        };
+        if was != is {
+            self.note_condition(Event::of_node(kind, node, at_ms), is);
+        }
     }
 
     /// Drops the health of a node that leaves the roster.

@@ -3,6 +3,7 @@
 use crate::auth::{API_KEYS_MAX, AuthRefusal};
 use crate::command::{Command, Complete, RegisterNode, Revoke};
 use crate::fleet::{Admission, Enrollment, FleetChange, WorkerKey, worker_address};
+use crate::history::HistoryChange;
 use crate::job::JobId;
 use crate::limits::WORKERS_MAX;
 use crate::mutants::FeatureBug;
@@ -201,10 +202,13 @@ impl State {
 fn job_of_attempt(command: &Command) -> Option<JobId> {
     match command {
         Command::Complete(Complete { job, .. }) | Command::Revoke(Revoke { job, .. }) => Some(*job),
-        Command::EndAttempt(fail, _) | Command::TooLarge(fail, _) | Command::Defer(fail, _) => {
-            Some(fail.job)
+        Command::EndAttempt(fail, _)
+        | Command::TooLarge(fail, _)
+        | Command::Defer(fail, _)
+        | Command::LoseLease(fail) => Some(fail.job),
+        Command::OfferSlot(job, _) | Command::ChangeHistory(HistoryChange::Resume { job, .. }) => {
+            Some(*job)
         }
-        Command::OfferSlot(job, _) => Some(*job),
         Command::Metered(_, command) => match &**command {
             Command::Complete(complete) => Some(complete.job),
             _ => None,

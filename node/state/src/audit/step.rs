@@ -51,7 +51,8 @@ pub fn check_step(
             &declined_as(fail, after)
         }
         Command::FailExternal(fail) | Command::EndAttempt(fail, _) => &Command::Fail(fail.clone()),
-        &Command::Decline(job, token) | &Command::Defer(Fail { job, token, .. }, _) => {
+        Command::Defer(fail, _) | Command::LoseLease(fail) => &declined_as(fail, after),
+        &Command::Decline(job, token) => {
             &Command::Revoke(Revoke { job, token, reason: RevokeReason::Drained })
         }
         Command::SetArchiveOf(set, _) => &Command::SetArchive(*set),
@@ -89,7 +90,7 @@ pub fn check_step(
     step.check_outcome()
 }
 
-/// Returns the command whose effect a declined attempt must have: it costs nothing, or is the last.
+/// Returns the command whose effect a decline or a deferral must have: it costs nothing, or is the last.
 fn declined_as(fail: &Fail, after: &State) -> Command {
     let (job, token) = (fail.job, fail.token);
     match after.job(job).is_some_and(|job| job.phase == Phase::Failed) {

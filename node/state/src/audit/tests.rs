@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 #[test]
 fn job_in_no_phase_is_found() {
-    found(Invariant::S1, |state| state.images.queue.remove(&job(state, 1)));
+    found(Invariant::S1, |state| {
+        state.images.queue.remove(&job(state, 1), state.group_of(&job(state, 1)))
+    });
     found(Invariant::S1, |state| assert!(state.leases.remove(&(NodeId(1), JobId(2))).is_some()));
     found(Invariant::S1, |state| {
         assert!(state.ended.succeeded.remove(&(LogIndex(8), JobId(3))).is_some())
@@ -20,7 +22,9 @@ fn job_in_no_phase_is_found() {
 
 #[test]
 fn job_in_two_phases_is_found() {
-    found(Invariant::S1, |state| state.images.queue.insert(&job(state, 2)));
+    found(Invariant::S1, |state| {
+        state.images.queue.insert(&job(state, 2), state.group_of(&job(state, 2)))
+    });
     found(Invariant::S1, |state| assert!(state.leases.insert((NodeId(1), JobId(1))).is_none()));
     found(Invariant::S1, |state| {
         assert!(state.ended.succeeded.insert((LogIndex(8), JobId(1))).is_none())
@@ -31,9 +35,9 @@ fn job_in_two_phases_is_found() {
 fn index_that_swaps_jobs_is_found() {
     found(Invariant::S3, |state| {
         let mut moved = job(state, 1);
-        state.images.queue.remove(&moved);
+        state.images.queue.remove(&moved, state.group_of(&moved));
         moved.submit.priority = 7;
-        state.images.queue.insert(&moved);
+        state.images.queue.insert(&moved, state.group_of(&moved));
     });
     found(Invariant::S3, |state| {
         state.leases.remove(&(NodeId(1), JobId(2)));

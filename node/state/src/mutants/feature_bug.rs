@@ -68,6 +68,7 @@ pub enum FeatureBug {
     ChecksOutsideLock,
     RequestIdFromContent,
     ResendRefused,
+    LostEngineUncounted,
 }
 
 impl FeatureBug {

@@ -115,7 +115,7 @@ fn play(steps: Vec<Step>) -> State {
                     }));
                     job.last_node = failed_on;
                 });
-                state.declined.insert(job, declined);
+                state.set_declined(job, declined);
             }
         }
     }

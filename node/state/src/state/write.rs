@@ -5,10 +5,13 @@ use crate::command::{Submit, TenantKey};
 use crate::job::{Job, JobId, Phase};
 use crate::limits;
 use crate::lists::Lists;
+use crate::queue::Group;
 use crate::reply::LogIndex;
+use crate::roster::NodeId;
 use crate::trail::TrailRecord;
 use crate::webhooks::Webhook;
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl State {
@@ -85,9 +88,14 @@ impl State {
 
     pub(crate) fn change(&mut self, id: JobId, change: impl FnOnce(&mut Job)) {
         let mut job = self.jobs.get(&id).cloned().expect("a job that changes exists");
+        let was_leased = job.lease().is_some();
         self.unindex(&job);
         change(Arc::make_mut(&mut job));
         assert_eq!(job.id(), id);
+        self.follow_lease(was_leased, &job);
+        if job.phase.is_terminal() || (job.submit.is_transient() && job.lease().is_none()) {
+            self.declined.remove(&id);
+        }
         self.index(&job);
         self.lists.insert(&job, &self.webhooks);
         self.settle(&job);
@@ -95,15 +103,34 @@ impl State {
             self.untrack_in_rollout(id);
             self.setbacks.remove(&id);
         }
-        if job.phase.is_terminal() || (job.submit.is_transient() && job.lease().is_none()) {
-            self.declined.remove(&id);
-        }
         self.jobs.insert(id, job);
+    }
+
+    /// Replaces the nodes that have declined a job, by which its queue groups it.
+    pub(crate) fn set_declined(&mut self, id: JobId, nodes: BTreeSet<NodeId>) {
+        let job = Arc::clone(&self.jobs[&id]);
+        let before = self.group_of(&job);
+        match nodes.is_empty() {
+            true => self.declined.remove(&id),
+            false => self.declined.insert(id, nodes),
+        };
+
+        if job.phase == Phase::Queued {
+            let after = self.group_of(&job);
+            self.queue_mut(job.submit.queue.as_ref()).queue.regroup(&job, before, after);
+        }
+    }
+
+    pub(crate) fn group_of(&self, job: &Job) -> Group {
+        let declined = self.declined.get(&job.id());
+        let declined = declined.map_or_else(Arc::default, |it| it.iter().copied().collect());
+        Group { tenant: Arc::clone(&job.submit.tenant), declined }
     }
 
     pub(crate) fn remove(&mut self, id: JobId) -> Arc<Job> {
         let job = self.jobs.remove(&id).expect("a job that is removed exists");
         self.engine_times.remove(&id);
+        self.drop_leases(id);
         assert!(self.can_purge(&job));
         self.unindex(&job);
         self.drop_webhook(id);
@@ -150,8 +177,9 @@ impl State {
         let tenant = &job.submit.tenant;
         match &job.phase {
             Phase::Queued => {
+                let group = self.group_of(job);
                 let own = self.queue_mut(job.submit.queue.as_ref());
-                own.queue.insert(job);
+                own.queue.insert(job, group);
                 own.fair.count(tenant, |tenant| tenant.queued += 1);
             }
             Phase::Leased(lease) => {
@@ -191,8 +219,9 @@ impl State {
         let tenant = &job.submit.tenant;
         match &job.phase {
             Phase::Queued => {
+                let group = self.group_of(job);
                 let own = self.queue_mut(job.submit.queue.as_ref());
-                own.queue.remove(job);
+                own.queue.remove(job, group);
                 own.fair.count(tenant, |tenant| tenant.queued -= 1);
             }
             Phase::Leased(lease) => {

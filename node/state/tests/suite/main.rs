@@ -3,9 +3,11 @@
 mod ageing;
 mod archive;
 mod auth;
+mod backlog;
 mod blame;
 mod erasure;
 mod fleet;
+mod history;
 mod level;
 mod offers;
 mod order;

@@ -9,6 +9,7 @@ mod workers;
 
 use crate::story::apply_audited;
 use atelier_state::auth::Caller;
+use atelier_state::history::HistoryChange;
 use atelier_state::limits::FEATURES;
 use atelier_state::pools::{PoolChange, Protocol};
 use atelier_state::registry::{RegistryChange, RolloutStep};
@@ -260,6 +261,8 @@ enum Op {
     Revoke(JobId, Token),
     Decline(JobId, Token),
     OfferSlot(JobId, Token),
+    LoseLease(JobId, Token),
+    Resume(JobId, Token),
     OnBehalfOf(Caller, Box<Op>),
     Identified(atelier_state::requests::RequestId, Box<Op>),
     Metered(atelier_state::usage::Consumption, Box<Op>),
@@ -330,6 +333,8 @@ impl Op {
             Op::Metered(consumed, op) => Command::Metered(consumed, op.command(state).into()),
             Op::Decline(job, token) => Command::Decline(job, token.of(state, job)),
             Op::OfferSlot(job, token) => Command::OfferSlot(job, token.of(state, job)),
+            Op::LoseLease(job, token) => Command::LoseLease(failure(state, job, &token)),
+            Op::Resume(job, token) => resume(job, token.of(state, job)),
             Op::Revoke(job, token) => {
                 let token = token.of(state, job);
                 Command::Revoke(Revoke { job, token, reason: RevokeReason::Drained })
@@ -365,6 +370,10 @@ impl Token {
             Token::Any(token) => *token,
         })
     }
+}
+
+fn resume(job: JobId, token: FencingToken) -> Command {
+    Command::ChangeHistory(HistoryChange::Resume { job, token, image: 0, step: 3 })
 }
 
 fn failure(state: &State, job: JobId, token: &Token) -> Fail {

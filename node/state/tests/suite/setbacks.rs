@@ -125,3 +125,23 @@ fn only_a_lease_that_was_not_given_back_is_lost() {
     let setbacks = rig.state.setbacks(JobId(1)).expect("it was deferred");
     assert_eq!((setbacks.deferrals, setbacks.lost_leases), (1, 2));
 }
+
+#[test]
+fn a_job_fails_with_its_last_error_at_the_limit_of_deferrals_or_of_lost_engines() {
+    for (verb, runs, waited_ms_min) in [("defer", 100, 3_600_000), ("lose", 33, 0)] {
+        let mut rig = Rig::at_level(27);
+        rig.run("submit j1 attempts=1");
+
+        let mut waited_ms = 0;
+        for _ in 1..runs {
+            rig.attempt(1, 1, verb, "ms=1000");
+            assert_eq!((&rig.job(1).phase, rig.job(1).attempts.len()), (&Phase::Queued, 0));
+            waited_ms += rig.job(1).retry_at_ms - 1_000;
+            rig.run("release j1");
+        }
+        rig.attempt(1, 1, verb, "error=last");
+
+        assert_eq!((&rig.job(1).phase, rig.job(1).last_error()), (&Phase::Failed, Some("last")));
+        assert!(waited_ms >= waited_ms_min, "{verb}: {waited_ms} ms");
+    }
+}

@@ -153,6 +153,7 @@ impl<'a> Line<'a> {
             "complete" => Command::Complete(self.complete()),
             "fail" => Command::Fail(self.fail()),
             "defer" => Command::Defer(self.fail(), atelier_state::blame::Cause::Worker),
+            "lose" => Command::LoseLease(self.fail()),
             "revoke" => Command::Revoke(Revoke {
                 job: self.job(1),
                 token: self.token(),

@@ -6,12 +6,11 @@ use super::*;
 fn a_lost_prompt_runs_again_and_a_cancelled_one_keeps_its_server_until_it_ends() {
     let Some((cluster, [server])) = start([Options::default()]) else { return };
     let token = cluster.add_pool();
-    cluster.cli(&["config", "set", "jobs.attempts_max=10"]).ok();
     let _worker = cluster.start_pool_worker("worker", &token, &server, &[]);
 
     server.set_faulty(true);
     let lost = cluster.submit_workflow(PRIMARY, &graphs::failing_if_faulty(1, Fault::LosePrompt));
-    cluster.until_job(PRIMARY, &lost, |job| failed_attempts(job) > 0);
+    cluster.until_job(PRIMARY, &lost, |job| job["lease_history"][0]["cause"] == "engine_lost");
     server.set_faulty(false);
     assert_eq!(pixels(&files(&cluster, PRIMARY, &until_ended(&cluster, &lost))), plain(1));
 

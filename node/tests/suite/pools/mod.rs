@@ -1,6 +1,7 @@
 //! Pools of ComfyUI servers, through the real programs. `atelier_testing::comfyui` says how these
 //! tests run against a real ComfyUI.
 
+mod blame;
 mod clients;
 mod crashes;
 mod faults;

@@ -55,12 +55,12 @@ fn run(cluster: &Cluster, job: &Value) -> Vec<Vec<u8>> {
 }
 
 /// Starts one node, which is the worker of the pool `fast`.
-fn start_pool(url: &str) -> Cluster {
+fn start_pool(url: &str, more: &str) -> Cluster {
     let mut cluster = Cluster::prepare(Setup { peers: 1, ..Setup::default() });
     let config = fs::read_to_string(cluster.config(1)).unwrap();
     let (rest, _) = config.split_once("[engine]").unwrap();
     let engine = format!("upstream = {url:?}\nprotocol = \"openai-images\"\nserves = \"fast\"\n");
-    fs::write(cluster.config(1), format!("{rest}[engine]\n{engine}")).unwrap();
+    fs::write(cluster.config(1), format!("{rest}[engine]\n{engine}{more}")).unwrap();
     cluster.start_all();
     eventually("the pool is ready", || {
         (json_of(&cluster, "/api/v1/scaling?pool=fast", None)["slots"].as_u64()? > 0).then_some(())
@@ -73,7 +73,7 @@ fn a_pool_gives_its_servers_pixels_also_for_an_edit_and_after_a_kill() {
     let external = env::var("ATELIER_TEST_OPENAI_IMAGES_URL").ok().filter(|url| !url.is_empty());
     let server = external.is_none().then(|| Cluster::start(Setup { peers: 1, ..Setup::default() }));
     let own_url = || format!("http://{}", server.as_ref().unwrap().http(1));
-    let front = start_pool(&external.unwrap_or_else(own_url));
+    let front = start_pool(&external.unwrap_or_else(own_url), "");
     assert_eq!(json_of(&front, "/v1/models", None)["data"][0]["id"], "fast");
 
     let request = json!({ "prompt": "a cat", "n": 2, "size": "128x64", "steps": 2, "seed": 7 });
@@ -104,7 +104,8 @@ fn a_pool_gives_its_servers_pixels_also_for_an_edit_and_after_a_kill() {
     });
     server.kill(1);
     let waiting = until(&front, &accepted, "queued");
-    assert_eq!(super::failed_attempts(&waiting), 1, "{waiting}");
+    assert_eq!(super::failed_attempts(&waiting), 0, "{waiting}");
+    assert_eq!(waiting["lease_history"][0]["cause"], "engine_lost", "{waiting}");
     server.start_all();
     let mut same = slow;
     same["seed"] = accepted["seed"].clone();
@@ -115,4 +116,27 @@ fn a_pool_gives_its_servers_pixels_also_for_an_edit_and_after_a_kill() {
         let id = labels::labelled_id(&generate(&front, &pooled)[0]);
         assert_eq!(id, blake3::hash(&images[0]).to_string());
     }
+}
+
+#[test]
+fn a_probe_holds_nothing_of_the_last_job_but_its_size() {
+    let server = Cluster::start(Setup { peers: 1, ..Setup::default() });
+    let front = start_pool(&format!("http://{}", server.http(1)), "upstream_timeout_ms = 5000\n");
+    front.cli(&["config", "set", "jobs.attempts_max=1"]);
+    let plain = json!({ "prompt": "a cat", "size": "64x64", "steps": 1, "model": "fast" });
+    let image = STANDARD.encode(&generate(&front, &plain)[0]);
+    let edit =
+        json!({ "prompt": "private", "width": 64, "height": 64, "steps": 1, "image": image });
+    run(&front, &with(edit, "model_version", "fast"));
+    let jobs = || json_of(&server, JOBS, None)["jobs"].as_array().cloned().unwrap_or_default();
+    let private = jobs().into_iter().find(|job| job["prompt"] == "private").unwrap();
+
+    // The next job times out, so the worker probes its server.
+    server.cli(&["queue", "pause"]);
+    json_of(&front, JOBS, Some(&json!({ "prompt": "a dog", "model_version": "fast" })));
+    let is_probe = |job: &Value| job["image"].is_string() && job["id"] != private["id"];
+    let probe = eventually("a probe", || jobs().into_iter().find(is_probe));
+
+    assert_eq!(probe["width"], 64);
+    assert!(probe["prompt"] != "private" && probe["image"] != private["image"], "{probe}");
 }

@@ -3,8 +3,7 @@
 use super::excerpt::{excerpt, node_name};
 use super::prompt::Classes;
 use super::{failed, refused};
-use atelier_engine::port::{EngineError, WorkError};
-use atelier_state::blame::Cause;
+use atelier_engine::port::{EngineError, Symptom, WorkError};
 use atelier_workflow::json::{check_size, without_non_finite};
 use atelier_workflow::{MANIFEST_BYTES_MAX, Manifest, OutputFile};
 use serde::Deserialize;
@@ -15,10 +14,6 @@ use std::collections::BTreeMap;
 const OUTPUTS_BYTES_MAX: usize = 4 * MANIFEST_BYTES_MAX;
 /// Values of `outputs`.
 const VALUES_MAX: usize = 200_000;
-/// Linux's EIO, ENOSPC, ESTALE and EDQUOT. A workflow can cause EROFS by naming a path.
-const DISK_ERRORS: [u32; 4] = [5, 28, 116, 122];
-/// How PyTorch begins the errors of a GPU or its driver.
-const DEVICE_ERRORS: [&str; 3] = ["CUDA error: ", "HIP error: ", "cuDNN error: "];
 
 /// A prompt that has ended.
 #[derive(Debug, Deserialize)]
@@ -52,29 +47,17 @@ struct Message {
 }
 
 impl Message {
-    /// Returns the party that has caused a graph node's error.
-    fn cause(&self) -> Cause {
-        if self.is_disk_error() {
-            Cause::Storage
-        } else if self.is_device_error() {
-            Cause::Worker
-        } else {
-            Cause::PresumedRequest
+    /// Returns what the type of a graph node's error suggests.
+    fn symptom(&self) -> Symptom {
+        // Python has subclasses of `OSError`, with other names, for the errors of a wrong path.
+        match self.exception_type.rsplit('.').next() {
+            Some("OutOfMemoryError" | "MemoryError" | "AcceleratorError" | "OSError") => {
+                Symptom::Shortage
+            }
+            // PyTorch raises it for a wrong shape, and before version 2.8 for the GPU's errors.
+            Some("RuntimeError") => Symptom::Ambiguous,
+            _ => Symptom::Plain,
         }
-    }
-
-    /// Whether the server's GPU has failed. A large workflow causes a lack of memory by itself.
-    fn is_device_error(&self) -> bool {
-        let text = &self.exception_message;
-        DEVICE_ERRORS.iter().any(|it| text.starts_with(it)) && !text.contains("out of memory")
-    }
-
-    /// Whether the server's disk has failed, whatever the workflow. Python puts the number first.
-    fn is_disk_error(&self) -> bool {
-        let rest = self.exception_message.strip_prefix("[Errno ");
-        let number = rest.and_then(|rest| rest.split_once(']')?.0.parse().ok());
-        self.exception_type.ends_with("OSError")
-            && number.is_some_and(|it| DISK_ERRORS.contains(&it))
     }
 }
 
@@ -96,7 +79,7 @@ impl Entry {
         if let Some(error) = self.message("execution_error") {
             let node = node_name(&error.node_id, classes);
             let cause = excerpt(&format!("{}: {}", error.exception_type, error.exception_message));
-            return Err(failed(format!("{node} failed: {cause}")).caused_by(error.cause()));
+            return Err(failed(format!("{node} failed: {cause}")).with_symptom(error.symptom()));
         }
         if self.message("execution_interrupted").is_some() {
             let text = "another client of the ComfyUI server interrupted the workflow";

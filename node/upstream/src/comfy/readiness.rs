@@ -92,7 +92,6 @@ impl Comfy {
         if !self.is_admitted.load(Ordering::SeqCst) {
             return Err(EngineError::Unfit("ComfyUI is busy or unavailable".to_owned()));
         }
-        let server_error = memory.server_error.take();
 
         let probed = async {
             self.probe(SAVING_PROBE, &Client::new(&self.server).await?, &mut memory).await
@@ -104,7 +103,7 @@ impl Comfy {
         }
 
         self.forget(&mut memory).await;
-        server_error.map_or(Ok(()), |error| Err(EngineError::Failed(error)))
+        Ok(())
     }
 
     /// Empties the queue, and probes the executor if it is in doubt.

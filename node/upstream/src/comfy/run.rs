@@ -103,10 +103,7 @@ impl Run<'_> {
             let classes = prompt.classes.clone();
             let read = compute(entry.size(), move || (entry.manifest(&classes), entry));
             let (manifest, entry) = read.await;
-            let manifest = manifest.inspect_err(|error| {
-                let is_of_server = matches!(error.cause, Cause::Storage | Cause::Worker);
-                memory.server_error = is_of_server.then(|| error.to_string());
-            })?;
+            let manifest = manifest?;
             for file in &manifest.files {
                 memory.writers.extend(prompt.classes.get(entry.source(file)).cloned());
             }

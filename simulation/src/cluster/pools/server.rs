@@ -143,7 +143,7 @@ impl Engine for PoolEngine {
             }
             let generated = self.generate(events, stop).await;
             self.device.note_outcome(&generated);
-            generated?;
+            generated.map_err(|error| self.device.error_of(error))?;
             let output = |(image, data): (u32, Bytes)| {
                 let media_type = media_type(&data).to_owned();
                 Output { image, media_type, data, warnings: Vec::new() }

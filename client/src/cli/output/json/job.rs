@@ -1,8 +1,8 @@
 //! JSON output for jobs.
 
 use atelier_client::{
-    ArchiveState, Artifact, FailedAttempt, Job, JobDetails, JobInfo, Lora, Progress, TextToImage,
-    WaitingReason, Warning, WebhookInfo, WebhookState,
+    ArchiveState, Artifact, FailedAttempt, Job, JobDetails, JobInfo, LeaseRecord, Lora, Progress,
+    TextToImage, WaitingReason, Warning, WebhookInfo, WebhookState,
 };
 use atelier_json::{list, non_empty, views};
 use atelier_prompt::options::named;
@@ -50,6 +50,8 @@ views! {
         warnings: Vec<WarningView> = Vec::new(),
         #[serde(skip_serializing_if = "<[_]>::is_empty")]
         objects: Box<[String]> = Box::default(),
+        #[serde(skip_serializing_if = "<[_]>::is_empty")]
+        lease_history: Box<[LeaseView]> = Box::default(),
     } optional {
         archive: String = None,
         served_model: String = job.served_model().map(str::to_owned),
@@ -79,6 +81,17 @@ views! {
         token: Option<u64> = (attempt.token > 0).then_some(attempt.token),
         error: String,
         failed: Option<String> = attempt.failed_ms.map(rfc3339),
+    };
+
+    LeaseView(lease: &LeaseRecord) {
+        number: u32,
+        node: u64,
+        token: u64,
+        started: Option<String> = lease.started_ms.map(rfc3339),
+        ended: Option<String> = lease.ended_ms.map(rfc3339),
+        cause: Option<String>,
+        resumed_image: u32,
+        resumed_step: u32,
     };
 
     ParametersView(parameters: &TextToImage) {
@@ -133,6 +146,7 @@ impl JobView {
     pub(crate) fn with_options(mut self, job: &JobInfo) -> Self {
         self.waiting_reason = job.waiting_reason().map(WaitingReason::word);
         self.objects = job.objects().into();
+        self.lease_history = job.lease_history().iter().map(LeaseView::new).collect();
         self.error_code = job.error_code().map(str::to_owned);
         self.pool = job.pool().map(str::to_owned);
         self.workflow = job.workflow().map(|workflow| Box::new(WorkflowView::new(&workflow)));

@@ -73,6 +73,9 @@ pub(crate) enum Body {
         damaged: Vec<String>,
         next: Option<String>,
     },
+    ClusterEvents {
+        events: Vec<crate::cli::cluster::events::EventView>,
+    },
     Erasure {
         outcome: crate::cli::erase::Outcome,
         tenant: String,

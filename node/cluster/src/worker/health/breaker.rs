@@ -54,8 +54,8 @@ impl Breaker {
         self.open_if_due(now, rules);
     }
 
-    /// Records that the probe after a failed job has failed too. Otherwise a worker that has only
-    /// one job would fail it for ever, and look healthy.
+    /// Records a failure that a probe or other jobs share. Otherwise a worker that has few jobs would
+    /// fail them again and again, and look healthy.
     pub(super) fn sickness_confirmed(&mut self, now: Duration, rules: &Rules) {
         if let Breaker::Closed { probes, .. } = self {
             *probes += 1;

@@ -1,29 +1,39 @@
 //! What a worker's recent jobs say about it, beyond what its probes say.
+//!
+//! After a failure, the first row that matches says whether the worker counts as healthy.
+//!
+//! | Evidence | Healthy |
+//! |---|---|
+//! | Another job has succeeded since this one was last deferred | yes |
+//! | The probe fails, or has misled before | no |
+//! | A shortage, and another unfinished job has failed here | no |
+//! | A shortage, and the job has had fewer than [`LONE_DEFERRALS_MAX`] deferrals | no |
+//! | An ambiguous error, and more than [`BAD_JOBS_MAX`] unfinished jobs have failed here | no |
+//! | Any other | yes |
 
+use atelier_engine::port::Symptom;
 use atelier_state::JobId;
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 /// The jobs that each set remembers.
 const JOBS_MAX: usize = 1_024;
-/// After so many kills during one job, it is presumed to exhaust the machine's memory by itself.
-const KILLS_EXCUSED_MAX: u32 = 5;
-/// Kills that are further apart have nothing to do with each other.
-const KILLS_GAP_MAX: Duration = Duration::from_secs(10 * 60);
+/// How often a job is deferred for a shortage that no other job has met.
+const LONE_DEFERRALS_MAX: u32 = 6;
+/// So many broken jobs at a time are plausible. With more, a broken GPU is likelier.
+const BAD_JOBS_MAX: usize = 5;
 
 /// The failures of one worker since its last success.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     failed: BTreeSet<JobId>,
+    /// Those of them that have not ended.
+    pub(super) unfinished: BTreeSet<JobId>,
     /// The jobs that were deferred since the last success.
     deferred: BTreeSet<JobId>,
     /// Those that were deferred before it.
     overtaken: BTreeSet<JobId>,
     /// Jobs have failed here although the probe passed, and have then succeeded elsewhere.
     probe_misleads: bool,
-    /// How often the engine was killed from outside during each job. A success does not reset it.
-    kills: BTreeMap<JobId, u32>,
-    killed_at: Duration,
 }
 
 /// The failures in a row, the newest included.
@@ -34,15 +44,37 @@ pub(super) struct Streak {
     pub(super) jobs: u64,
 }
 
+/// A failure, and the probe that has followed it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Failure {
+    pub(super) job: JobId,
+    /// How often the job was deferred before, on any worker.
+    pub(super) deferrals: u32,
+    pub(super) symptom: Symptom,
+    pub(super) has_passed_probe: bool,
+}
+
+/// What a failure shows about its worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Finding {
+    Healthy,
+    /// Only this job speaks against it, which must not open its breaker.
+    Doubtful,
+    /// A probe or other jobs speak against it too.
+    Sick,
+}
+
 impl Evidence {
     pub(super) fn job_failed(&mut self, job: JobId) -> Streak {
         let is_first_failure = self.failed.is_empty();
         remember(&mut self.failed, job);
+        remember(&mut self.unfinished, job);
         Streak { is_first_failure, jobs: self.failed.len() as u64 }
     }
 
     pub(super) fn job_succeeded(&mut self) {
         self.failed.clear();
+        self.unfinished.clear();
         self.probe_misleads = false;
         for job in std::mem::take(&mut self.deferred) {
             remember(&mut self.overtaken, job);
@@ -54,30 +86,23 @@ impl Evidence {
         self.probe_misleads = true;
     }
 
-    /// Counts a kill from outside during `job`. It is excused if other jobs have met one too, since
-    /// neither a probe nor a success shows that the killer has gone.
-    pub(super) fn excuses_kill(&mut self, job: JobId, now: Duration) -> bool {
-        if now.saturating_sub(self.killed_at) > KILLS_GAP_MAX {
-            self.kills.clear();
-        }
-        if self.kills.len() == JOBS_MAX && !self.kills.contains_key(&job) {
-            self.kills.pop_first();
-        }
-        self.killed_at = now;
-
-        let kills = self.kills.entry(job).or_default();
-        *kills = kills.saturating_add(1);
-        *kills <= KILLS_EXCUSED_MAX && self.kills.len() > 1
-    }
-
-    /// Whether the worker is shown to be healthy, after `job` has failed on it and it was probed.
-    pub(super) fn shows_health(&mut self, job: JobId, has_passed_probe: bool) -> bool {
+    /// Weighs a failure that [`Evidence::job_failed`] has recorded.
+    pub(super) fn weigh(&mut self, failure: Failure) -> Finding {
         // Some servers run their jobs and fail the probe, such as one that can only edit images.
-        let is_healthy = self.overtaken.remove(&job) || (has_passed_probe && !self.probe_misleads);
-        if !is_healthy {
-            remember(&mut self.deferred, job);
+        if self.overtaken.remove(&failure.job) {
+            return Finding::Healthy;
         }
-        is_healthy
+
+        let finding = match failure.symptom {
+            _ if !failure.has_passed_probe => Finding::Sick,
+            Symptom::Shortage if self.unfinished.len() > 1 => Finding::Sick,
+            Symptom::Ambiguous if self.unfinished.len() > BAD_JOBS_MAX => Finding::Sick,
+            Symptom::Shortage if failure.deferrals < LONE_DEFERRALS_MAX => Finding::Doubtful,
+            _ if self.probe_misleads => Finding::Doubtful,
+            _ => return Finding::Healthy,
+        };
+        remember(&mut self.deferred, failure.job);
+        finding
     }
 }
 

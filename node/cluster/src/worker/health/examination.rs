@@ -1,8 +1,10 @@
 //! Tests a worker whose engine has failed a job.
 
+use super::evidence::{Failure, Finding};
 use super::{Health, Rules, probe};
-use atelier_engine::port::{Engine, EngineError, EngineState, WorkError};
+use atelier_engine::port::{Engine, EngineError, EngineState, Symptom, WorkError};
 use atelier_state::JobId;
+use atelier_state::mutants::FeatureBug;
 use std::time::Duration;
 
 /// For an engine to start again and to finish its probe. The job stays leased meanwhile.
@@ -16,7 +18,7 @@ const FAILURE_PAUSE: Duration = Duration::from_millis(500);
 /// What is known about a worker after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::worker) enum Fitness {
-    /// It has passed a probe, or has finished another job since this one last failed on it.
+    /// Its probe or its other jobs show that it works.
     Healthy,
     /// It could not show that.
     Sick,
@@ -26,25 +28,22 @@ pub(in crate::worker) enum Fitness {
 
 impl Health {
     /// Finds out whether this worker is healthy, after `job` has failed on it with `error`.
-    pub(in crate::worker) async fn examine(
-        &self,
-        job: JobId,
-        error: &WorkError,
-        is_last_attempt: bool,
-    ) -> Fitness {
+    pub(in crate::worker) async fn examine(&self, job: JobId, error: &WorkError) -> Fitness {
         let Some(engine) = self.parts.engine.as_deref() else { return Fitness::Untested };
-        let rules = Rules::of(&self.part().settings);
+        if FeatureBug::SickWorkerUnprobed.is_on() {
+            return Fitness::Untested;
+        }
+
+        let part = self.part();
+        let (rules, lease) = (Rules::of(&part.settings), part.lease(job));
         let streak = self.monitor().evidence.job_failed(job);
-        let is_excused = error.was_killed_from_outside()
-            && self.monitor().evidence.excuses_kill(job, self.parts.clock.now());
 
         let is_down =
             matches!(error.error, EngineError::Crashed(_)) || self.engine_info().is_none();
-        if is_down && streak.is_first_failure && !is_last_attempt {
+        let may_lose_attempt =
+            error.symptom == Symptom::Plain && lease.is_none_or(|it| !it.is_last_attempt);
+        if is_down && streak.is_first_failure && may_lose_attempt {
             return Fitness::Untested;
-        }
-        if is_excused {
-            return Fitness::Sick;
         }
         if rules.failures > 0 && streak.jobs >= rules.failures {
             self.parts.clock.sleep(FAILURE_PAUSE).await;
@@ -56,12 +55,14 @@ impl Health {
             tracing::warn!(node = %self.node, %error, "health probe failed");
         }
 
+        let deferrals = lease.map_or(0, |lease| lease.deferrals);
+        let failure =
+            Failure { job, deferrals, symptom: error.symptom, has_passed_probe: probed.is_ok() };
         let mut monitor = self.monitor();
-        if monitor.evidence.shows_health(job, probed.is_ok()) {
-            return Fitness::Healthy;
-        }
-        if probed.is_err() {
-            monitor.breaker.sickness_confirmed(self.parts.clock.now(), &rules);
+        match monitor.evidence.weigh(failure) {
+            Finding::Healthy => return Fitness::Healthy,
+            Finding::Doubtful => {}
+            Finding::Sick => monitor.breaker.sickness_confirmed(self.parts.clock.now(), &rules),
         }
         Fitness::Sick
     }

@@ -62,8 +62,17 @@ impl Monitor {
         }
     }
 
+    /// Returns the jobs whose outcomes are evidence about this worker.
+    pub(super) fn followed(&self) -> BTreeSet<JobId> {
+        &self.unblamed | &self.evidence.unfinished
+    }
+
     /// Counts the jobs that failed here and have succeeded elsewhere.
     pub(super) fn settle_blame(&mut self, now: Duration, part: &Part, rules: &Rules) {
+        let may_wait =
+            |id: &JobId| matches!(part.outcomes.get(id), None | Some(Outcome::Unfinished));
+        self.evidence.unfinished.retain(may_wait);
+
         self.unblamed.retain(|id| match part.outcomes.get(id) {
             None | Some(Outcome::Unfinished) => true,
             Some(Outcome::SucceededElsewhere | Outcome::SucceededHere(_)) => {

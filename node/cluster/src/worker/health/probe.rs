@@ -1,14 +1,15 @@
 //! Generates the image that tests and times an engine in place of a user's job.
 
 use super::Stopwatch;
+use crate::worker::run_probe;
 use atelier_engine::port::{ENGINE_EVENTS_MAX, Engine, EngineError, EngineInfo, Inputs, Work};
 use atelier_engine::text_to_image::{JobSpec, SIDE_MIN};
 use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
 use atelier_state::registry::PROBE_PROMPTS;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
 
 /// Work numbers of health probes follow this. Jobs count from 1, a rollout's probes from 1 << 63.
 pub(super) const FIRST_WORK: u64 = 1 << 62;
@@ -69,7 +70,7 @@ async fn generate(
     };
     let mut stopwatch = Stopwatch::new(&request);
     let (sender, mut events) = mpsc::channel(ENGINE_EVENTS_MAX);
-    let mut generated = engine.run(request, sender, CancellationToken::new());
+    let mut generated = pin!(run_probe(engine, request, sender));
     loop {
         tokio::select! {
             biased;

@@ -124,17 +124,27 @@ fn a_served_request_counts_only_if_it_succeeds_elsewhere() {
 }
 
 #[test]
-fn a_job_is_excused_from_five_kills_if_others_meet_them_too() {
-    let mut evidence = Monitor::default().evidence;
-    assert!(!evidence.excuses_kill(JobId(1), s(0)));
-    assert!(!evidence.excuses_kill(JobId(1), s(1)), "it may be the cause");
+fn a_symptom_casts_doubt_on_the_worker_only_as_far_as_other_jobs_bear_it_out() {
+    use super::evidence::{Failure, Finding::*};
+    use atelier_engine::port::Symptom::*;
 
-    for second in 2..7 {
-        assert!(evidence.excuses_kill(JobId(2), s(second)));
+    for (symptom, jobs, deferrals, expected) in [
+        (Plain, 100, 0, Healthy),
+        (Ambiguous, 5, 0, Healthy),
+        (Ambiguous, 6, 0, Sick),
+        (Shortage, 1, 5, Doubtful),
+        (Shortage, 1, 6, Healthy),
+        (Shortage, 2, 50, Sick),
+    ] {
+        let mut evidence = Monitor::default().evidence;
+        (1..=jobs).for_each(|job| _ = evidence.job_failed(JobId(job)));
+        let failure = Failure { job: JobId(1), deferrals, symptom, has_passed_probe: true };
+        assert_eq!(evidence.weigh(failure), expected, "{symptom:?}, {jobs} jobs");
+
         evidence.job_succeeded();
+        evidence.job_failed(JobId(1));
+        assert_eq!(evidence.weigh(failure), Healthy, "{symptom:?}, after another job's success");
     }
-    assert!(!evidence.excuses_kill(JobId(2), s(7)));
-    assert!(!evidence.excuses_kill(JobId(3), s(1_000)), "the others are long ago");
 }
 
 #[test]

@@ -96,6 +96,28 @@ responses! {
         /// The active model version; null: no node has loaded a model yet
         model: Option<String> = non_empty(model),
         takes: Takes = takes,
+    } optional {
+        /// In the order of their last occurrence; present only if they are requested and there are any
+        events: Vec<ClusterEvent> =
+            (!status.events.is_empty()).then(|| list(&status.events, ClusterEvent::new)),
+    };
+
+    /// Occurrences that are at most ten minutes apart are merged into one event
+    ClusterEvent(event: &wire::ClusterEvent) {
+        /// leader_elected, node_down, worker_down, node_restarted, breaker_opened or region_switched; more may be added
+        kind: String,
+        /// 0 for a switch of region
+        node: u64,
+        /// The region that became active; else empty
+        region: String,
+        /// The cause of that switch; else empty
+        cause: String,
+        /// How often it has happened
+        count: u32,
+        first_ms: Moment,
+        last_ms: Moment,
+        /// When the node was back or its breaker closed, after the last occurrence; else 0
+        ended_ms: u64,
     };
 
     Member(member: &wire::Member) {

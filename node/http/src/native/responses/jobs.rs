@@ -75,6 +75,9 @@ responses! {
     } optional {
         /// The time that its successful attempt spent in the engine, without the wait in the queue
         engine_ms: u32 = (job.engine_ms > 0).then_some(job.engine_ms),
+        /// Its last eight leases, oldest first. Absent while its first lease runs, and if that has ended the job
+        lease_history: Vec<LeaseRecord> =
+            (!job.lease_history.is_empty()).then(|| list(&job.lease_history, LeaseRecord::new)),
         /// The job's event stream; signed for one hour if the request has an API key. Absent in events
         events_url: String = None,
         /// Why a queued job cannot start: paused, no_worker, storage or unhealthy_worker. Absent if it only waits for its turn
@@ -180,6 +183,21 @@ responses! {
         token: u64,
         error: String,
         failed_ms: Moment,
+    };
+
+    LeaseRecord(lease: &wire::LeaseRecord) {
+        /// Which lease of the job it is, from 1
+        number: u32,
+        node: u64,
+        token: u64,
+        started_ms: Moment,
+        ended_ms: Moment,
+        /// Why it ended; empty while it runs. succeeded, failed, cancelled, deadline_missed, declined, unhealthy_worker, storage, engine_lost, worker_silent, worker_restarted, worker_removed or returned; more may be added
+        cause: String,
+        /// The images that were finished in the checkpoint from which it continued
+        resumed_image: u32,
+        /// The finished steps of the next image
+        resumed_step: u32,
     };
 
     Jobs(page: &wire::ListJobsReply, links: &Links) {

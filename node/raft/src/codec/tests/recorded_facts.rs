@@ -3,6 +3,7 @@
 use super::level::{check_format, state_after};
 use super::*;
 use atelier_state::RaiseFeatures;
+use atelier_state::history::HistoryChange;
 use atelier_state::registry::{Blob, Manifest, NodeModels, RegistryChange, VariantOrigin};
 use atelier_state::requests::RequestId;
 
@@ -41,6 +42,22 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::Identified(RequestId::new(LogIndex(3), 9), Box::new(Command::Mark)),
         ),
     ]
+    .into_iter()
+    .chain(history())
+    .collect()
+}
+
+/// A job resumes, and loses its engine.
+fn history() -> [(&'static str, Command); 5] {
+    let (job, node, token) = (JobId(1), NodeId(1), FencingToken(7));
+    let fail = Fail { job, token, error: "killed".to_owned(), permanent: false, finished_ms: 11 };
+    [
+        ("submit", Command::Submit(Submit::new(job, "kind", "parameters".into()))),
+        ("assign", Command::Assign(Assign { job, node, incarnation: 1 })),
+        ("date", Command::ChangeHistory(HistoryChange::Date { leader: node, term: 2, at_ms: 10 })),
+        ("resume", Command::ChangeHistory(HistoryChange::Resume { job, token, image: 1, step: 4 })),
+        ("lose the lease", Command::LoseLease(fail)),
+    ]
 }
 
 #[test]
@@ -49,6 +66,7 @@ fn bytes_of_format_27_are_those_of_the_golden_file() {
 
     let origins = state.registry().versions.iter().map(|it| it.manifest.variant_origin());
     assert!(origins.eq([VariantOrigin::Guess, VariantOrigin::Setting].map(Some)));
+    assert_eq!((state.lease_history(JobId(1))[0].resumed, state.events().count()), ((1, 4), 1));
 }
 
 #[test]

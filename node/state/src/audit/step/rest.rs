@@ -37,6 +37,7 @@ pub(super) fn is_same(before: &State, after: &State) -> bool {
         && before.cluster == after.cluster
         && before.declined == after.declined
         && before.setbacks == after.setbacks
+        && before.history == after.history
         && before.reference_models == after.reference_models
         && before.offers == after.offers
         && before.webhooks.records.diff(&after.webhooks.records).next().is_none()
@@ -381,6 +382,7 @@ impl Step<'_> {
             Command::ChangeRegistry(_)
             | Command::ChangeRegions(_)
             | Command::ChangeAuth(_)
+            | Command::ChangeHistory(_)
             | Command::ChangeCluster(_) => true,
             // `pools::check` and `webhooks::check_step` have judged them.
             Command::ChangePools(_) | Command::SetDelivery(_) => true,

@@ -77,6 +77,8 @@ pub(super) fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS
         ("SetDelivery", deliveries().boxed()),
         ("Defer", deferrals().boxed()),
         ("Identified", identified.boxed()),
+        ("LoseLease", (job(), token()).prop_map(|(job, token)| Op::LoseLease(job, token)).boxed()),
+        ("ChangeHistory", history_changes().boxed()),
     ]
 }
 
@@ -94,10 +96,11 @@ fn failures() -> impl Strategy<Value = Vec<Step>> {
     super::steps().prop_map(|mut steps| {
         for (at, step) in steps.iter_mut().enumerate() {
             let Op::Fail(job, token, error, permanent) = step.op.clone() else { continue };
-            step.op = match at % 4 {
+            step.op = match at % 5 {
                 0 => Op::FailExternal(job, token, error),
                 1 => Op::EndAttempt(job, token, permanent, Some(Cause::ALL[0])),
                 2 => Op::Defer(job, token, Cause::Storage),
+                3 => Op::LoseLease(job, token),
                 _ => Op::EndAttempt(job, token, permanent, None),
             };
         }
@@ -273,6 +276,17 @@ fn erasure_steps() -> impl Strategy<Value = ClusterChange> {
 fn ends(causes: BoxedStrategy<Option<Cause>>) -> BoxedStrategy<Op> {
     let end = |(job, token, permanent, cause)| Op::EndAttempt(job, token, permanent, cause);
     (job(), token(), any::<bool>(), causes).prop_map(end).boxed()
+}
+
+fn history_changes() -> impl Strategy<Value = Op> {
+    let date = |(leader, term, at_ms)| {
+        let change = atelier_state::history::HistoryChange::Date { leader, term, at_ms };
+        Op::Plain(Command::ChangeHistory(change))
+    };
+    prop_oneof![
+        (node(), 0..3_u64, any::<u64>()).prop_map(date),
+        (job(), token()).prop_map(|(job, token)| Op::Resume(job, token)),
+    ]
 }
 
 fn deferrals() -> impl Strategy<Value = Op> {

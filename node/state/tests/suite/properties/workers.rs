@@ -72,7 +72,10 @@ fn is_work(command: &Command) -> bool {
             use PoolChange::{Register, ReportCatalog, ReportContents};
             matches!(**it, Register(..) | ReportCatalog(..) | ReportContents(..))
         }
-        Command::OfferSlot(..) | Command::Defer(..) => true,
+        Command::OfferSlot(..) | Command::Defer(..) | Command::LoseLease(_) => true,
+        Command::ChangeHistory(it) => {
+            matches!(it, atelier_state::history::HistoryChange::Resume { .. })
+        }
         Command::ChangeRegions(it) => matches!(it.change, RegionsChange::Report(..)),
         Command::ChangeRegistry(it) => matches!(it.change, RegistryChange::Report(..)),
         _ => ["Complete", "Revoke", "EndAttempt", "TooLarge", "RegisterNode", "RemoveNode"]

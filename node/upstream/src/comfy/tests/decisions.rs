@@ -11,6 +11,7 @@ use crate::comfy::readiness::class_of;
 use crate::comfy::validation::judge;
 use crate::comfy::{catalog, history};
 use atelier_engine::port::Preview;
+use atelier_engine::port::Symptom;
 use atelier_workflow::OutputFile;
 use atelier_workflow::json::Object;
 use futures_util::FutureExt;
@@ -171,15 +172,17 @@ fn only_an_entry_without_errors_has_a_result() {
         let error = entry(status, message, output).manifest(&classes()).expect_err("no result");
         assert!(error.to_string().contains(expected), "{error}");
     }
-    for (message, cause) in [
-        ("[Errno 28] No space left on device", Cause::Storage),
-        ("[Errno 30] Read-only file system", Cause::PresumedRequest),
-        ("CUDA error: no kernel image is available", Cause::Worker),
-        ("CUDA error: out of memory", Cause::PresumedRequest),
+    for (kind, symptom) in [
+        ("OSError", Symptom::Shortage),
+        ("torch.OutOfMemoryError", Symptom::Shortage),
+        ("RuntimeError", Symptom::Ambiguous),
+        ("FileNotFoundError", Symptom::Plain),
     ] {
-        let raised = raised.replace("no /a/b", message);
-        let error = entry("error", &raised, file).manifest(&classes()).expect_err("no result");
-        assert_eq!(error.cause, cause, "{error}");
+        for message in ["[Errno 28] No space left on device", "CUDA error: an illegal access"] {
+            let raised = raised.replace("OSError", kind).replace("no /a/b", message);
+            let error = entry("error", &raised, file).manifest(&classes()).expect_err("no result");
+            assert_eq!((error.cause, error.symptom), (Cause::PresumedRequest, symptom), "{error}");
+        }
     }
     assert!(history::parse(b"{}").expect("JSON").is_none());
 }
