@@ -6,6 +6,7 @@ import { t } from "../texts";
 import { AttentionPanel } from "./attention-panel";
 import { BackupsPanel } from "./backups-panel";
 import { Confirmation } from "./confirm";
+import { EventsPanel } from "./events-panel";
 import { KeysPanel } from "./keys-panel";
 import { MembersPanel } from "./members-panel";
 import { ModelsPanel } from "./models-panel";
@@ -14,7 +15,7 @@ import { QueuePanel } from "./queue-panel";
 import { RegionsPanel } from "./regions-panel";
 import { ScalingPanel } from "./scaling-panel";
 import {
-  backups, cluster, config, ended, findings, inventory, keys, models, queue, regions, running,
+  backups, cluster, config, ended, events, findings, inventory, keys, models, queue, regions, running,
   scaling, trail, useSources,
 } from "./state";
 import { Summary } from "./summary";
@@ -24,7 +25,7 @@ import { WorkersPanel } from "./workers-panel";
 
 export function ClusterPage() {
   useSources([
-    cluster, models, regions, queue, scaling, trail, findings, backups, inventory,
+    cluster, models, regions, queue, scaling, events, trail, findings, backups, inventory,
     may("generate") && running, may("generate") && ended, may("admin") && keys,
     may("admin") && config,
   ]);
@@ -50,6 +51,7 @@ export function ClusterPage() {
         <BackupsPanel />
         {may("admin") && <KeysPanel />}
       </div>
+      <EventsPanel />
       <TrailPanel />
       <Confirmation />
     </div>

@@ -95,6 +95,7 @@ export const queue = new Source(getQueue, TICK_MS);
 export const running = new Source(() => listJobs(["running"], RUNNING_JOBS), TICK_MS);
 export const ended = new Source(() => listJobs(["succeeded"], ENDED_JOBS), TICK_MS);
 export const trail = new Source(() => getTrail(TRAIL_RECORDS), 4_000);
+export const events = new Source(() => call<Schemas["Cluster"]>("/api/v1/cluster?events=1"), 4_000);
 export const config = new Source(getConfig, 4_000);
 export const history = new Source(getHistory, 4_000);
 /** Each look makes every peer sync its disk and hash what changed, so it is not asked for all the time. */

@@ -4,6 +4,16 @@ import type { Job } from "../wire";
 import { attemptsOf } from "./attempts";
 
 const failed_attempts = [{ node: 1, token: 5, error: "out of memory", failed_ms: 2_000 }];
+const lease = (number: number, token: number, cause: string) => ({
+  number,
+  node: number,
+  token,
+  cause,
+  started_ms: 1,
+  ended_ms: 2,
+  resumed_image: 0,
+  resumed_step: 0,
+});
 
 it.each<[string, Partial<Job>, string[]]>([
   ["never started", { phase: "cancelled", attempt: 0 }, []],
@@ -14,20 +24,30 @@ it.each<[string, Partial<Job>, string[]]>([
     { phase: "cancelled", attempt: 1, token: 5, failed_attempts },
     ["1 failed 1"],
   ],
-  ["failed once", { phase: "running", attempt: 2, failed_attempts }, ["1 failed 1", "2 running 2"]],
   [
-    "moved twice",
-    { phase: "succeeded", attempt: 3 },
-    ["1 interrupted 0", "2 interrupted 4", "3 succeeded 2"],
+    "has no recorded leases",
+    { phase: "running", attempt: 3, failed_attempts },
+    ["0 failed 1", "3 running 2"],
   ],
   [
     "failed and moved",
-    { phase: "running", attempt: 3, failed_attempts },
-    ["0 failed 1", "0 interrupted 0", "3 running 2"],
+    {
+      phase: "running",
+      attempt: 3,
+      failed_attempts,
+      lease_history: [lease(1, 5, "failed"), lease(2, 7, "worker_silent"), lease(3, 9, "")],
+    },
+    ["1 failed 1", "2 interrupted 2 worker_silent", "3 running 3"],
+  ],
+  [
+    "failed before its recorded leases",
+    { phase: "succeeded", attempt: 9, failed_attempts, lease_history: [lease(9, 9, "succeeded")] },
+    ["0 failed 1", "9 succeeded 9"],
   ],
 ])("lists the attempts of a job that %s", (_, changes, expected) => {
-  const attempts = attemptsOf(job({ node: 2, token: 9, ...changes }), new Map([[2, 4]]));
-  expect(attempts.map(({ number, outcome, node }) => `${number} ${outcome} ${node}`)).toEqual(
-    expected,
+  const attempts = attemptsOf(job({ node: 2, token: 9, ...changes }));
+  const lines = attempts.map(({ number, outcome, node, cause }) =>
+    `${number} ${outcome} ${node} ${cause}`.trim(),
   );
+  expect(lines).toEqual(expected);
 });

@@ -1,7 +1,6 @@
 /** A job's history: its submission, every attempt, and its end or what it waits for. */
 
 import type { ComponentChildren } from "preact";
-import { useState } from "preact/hooks";
 import { clusterNow } from "../api";
 import { takes } from "../draw/takes";
 import { moment, span } from "../format";
@@ -12,9 +11,7 @@ import { JobsLink } from "./link";
 import { Status } from "./status";
 
 export function Timeline({ job }: { job: Job }) {
-  const [observed] = useState(() => new Map<number, number>());
-  observed.set(job.attempt, job.node);
-  const attempts = attemptsOf(job, observed);
+  const attempts = attemptsOf(job);
   return (
     <>
       <ol class="job-timeline">
@@ -29,22 +26,38 @@ export function Timeline({ job }: { job: Job }) {
       {attempts.some(({ outcome }) => outcome === "interrupted") && (
         <p class="hint">{t.value.interruptedHint}</p>
       )}
+      {attempts.length < job.attempt && (
+        <p class="hint">{t.value.attemptsUnlisted(job.attempt - attempts.length)}</p>
+      )}
     </>
   );
 }
 
 function AttemptEntry({ job, attempt }: { job: Job; attempt: Attempt }) {
-  const { number, outcome, node, endedMs, error } = attempt;
+  const {
+    number,
+    outcome,
+    cause,
+    node,
+    startedMs,
+    endedMs,
+    resumed: [image, step],
+    error,
+  } = attempt;
   return (
-    <Entry job={job} atMs={endedMs}>
+    <Entry job={job} atMs={startedMs || endedMs}>
       <strong>{t.value.attemptTitle(number)}</strong> <Status of={outcome} />{" "}
       {node > 0 && (
         <JobsLink node={String(node)} served_model={job.served_model ?? ""}>
           {t.value.nodeName(node)}
         </JobsLink>
       )}
+      {startedMs > 0 && endedMs >= startedMs && (
+        <span class="vitals">{span(endedMs - startedMs)}</span>
+      )}
+      {image + step > 0 && <p>{t.value.attemptResumed(image, step)}</p>}
       {error && <p>{t.value.failureText(error)}</p>}
-      {outcome === "interrupted" && <p>{t.value.attemptInterrupted}</p>}
+      {outcome === "interrupted" && <p>{t.value.attemptInterrupted(cause)}</p>}
     </Entry>
   );
 }

@@ -9,6 +9,26 @@ const OUTCOMES: Record<string, string> = {
   interrupted: "Interrupted",
 };
 
+const INTERRUPTIONS: Record<string, string> = {
+  declined: "The worker lacks the memory, a model or a node class for this job.",
+  unhealthy_worker: "It failed, and the worker may be at fault.",
+  storage: "A file could not be read or stored.",
+  engine_lost: "The engine was killed, or its server restarted.",
+  worker_silent: "The worker stopped responding.",
+  worker_restarted: "The worker was restarted.",
+  worker_removed: "The worker left the cluster.",
+  returned: "The worker returned the job, because it was stopping or not ready.",
+};
+
+const EVENTS: Record<string, (subject: string) => string> = {
+  leader_elected: (node) => `Node ${node} became the leader`,
+  node_down: (node) => `Node ${node} was down`,
+  worker_down: (node) => `Worker ${node} was down`,
+  node_restarted: (node) => `Node ${node} restarted`,
+  breaker_opened: (node) => `The circuit breaker of worker ${node} opened`,
+  region_switched: (region) => `Region ${region} became active`,
+};
+
 const ROLES: Record<string, string> = {
   generate: "The jobs and images of its own tenant.",
   view: "The cluster's status and settings, but no prompts or images.",
@@ -61,6 +81,14 @@ export const clusterEn = {
   jobAttempts: "Attempts",
   jobSubmitted: "Submitted",
 
+  // The cluster's events.
+  eventsTitle: "Events",
+  eventsNone: "No events yet.",
+  eventName: "Event",
+  eventEnded: "Ended",
+  eventText: (kind: string, subject: string) => EVENTS[kind]?.(subject) ?? `${kind}: ${subject}`,
+  eventRepeats: (count: number, since: string) => `${count} times since ${since}`,
+
   // The job page.
   copyJobId: "Copy id",
   jobNotFound:
@@ -72,9 +100,11 @@ export const clusterEn = {
   jobRuntimeLimit: "Limit per attempt",
   jobRetryOf: "Retry of",
   attemptTitle: (number: number) => (number > 0 ? `Attempt ${number}` : "Earlier attempt"),
-  attemptInterrupted: "The worker was lost or released the job, which returned to the queue.",
-  interruptedHint:
-    "An interrupted attempt does not count as a failure. The cluster does not keep its node, time or order.",
+  attemptInterrupted: (cause: string) => INTERRUPTIONS[cause] ?? "The job returned to the queue.",
+  attemptResumed: (image: number, step: number) =>
+    `Continued from a checkpoint, after step ${step}${image > 0 ? ` of image ${image + 1}` : ""}.`,
+  attemptsUnlisted: (count: number) => `Earlier attempts that are not listed: ${count}.`,
+  interruptedHint: "An interrupted attempt does not count as a failure.",
   nextAttemptAt: (time: string) => `The next attempt starts at ${time} or later.`,
   jobCancel: "Cancel job",
   jobRetry: "Retry job",

@@ -11,6 +11,26 @@ const OUTCOMES: Record<string, string> = {
   interrupted: "已中断",
 };
 
+const INTERRUPTIONS: Record<string, string> = {
+  declined: "工作节点缺少此任务所需的内存、模型或节点类。",
+  unhealthy_worker: "运行失败，原因可能在工作节点。",
+  storage: "无法读取或保存文件。",
+  engine_lost: "引擎被终止，或其服务器已重启。",
+  worker_silent: "工作节点失去响应。",
+  worker_restarted: "工作节点已重启。",
+  worker_removed: "工作节点已离开集群。",
+  returned: "工作节点正在停止或尚未就绪，已交还任务。",
+};
+
+const EVENTS: Record<string, (subject: string) => string> = {
+  leader_elected: (node) => `节点 ${node} 成为领导者`,
+  node_down: (node) => `节点 ${node} 宕机`,
+  worker_down: (node) => `工作节点 ${node} 宕机`,
+  node_restarted: (node) => `节点 ${node} 已重启`,
+  breaker_opened: (node) => `工作节点 ${node} 的熔断器打开`,
+  region_switched: (region) => `区域 ${region} 成为活动区域`,
+};
+
 const ROLES: Record<string, string> = {
   generate: "本租户的任务和图片。",
   view: "集群状态和设置，不含提示词和图片。",
@@ -62,6 +82,14 @@ export const clusterZh: typeof clusterEn = {
   jobAttempts: "尝试次数",
   jobSubmitted: "提交",
 
+  // The cluster's events.
+  eventsTitle: "事件",
+  eventsNone: "尚无事件。",
+  eventName: "事件",
+  eventEnded: "结束",
+  eventText: (kind, subject) => EVENTS[kind]?.(subject) ?? `${kind}：${subject}`,
+  eventRepeats: (count, since) => `自 ${since} 起共 ${count} 次`,
+
   // The job page.
   copyJobId: "复制 ID",
   jobNotFound: "未找到任务。它已被删除、已过期或属于其他租户。请检查 ID 和密钥。",
@@ -72,8 +100,11 @@ export const clusterZh: typeof clusterEn = {
   jobRuntimeLimit: "单次尝试时限",
   jobRetryOf: "重试自",
   attemptTitle: (number) => (number > 0 ? `第 ${number} 次尝试` : "较早的尝试"),
-  attemptInterrupted: "工作节点失联或释放了任务，任务已重新排队。",
-  interruptedHint: "中断的尝试不计为失败。集群不保留其节点、时间和顺序。",
+  attemptInterrupted: (cause) => INTERRUPTIONS[cause] ?? "任务已重新排队。",
+  attemptResumed: (image, step) =>
+    `从检查点继续：${image > 0 ? `第 ${image + 1} 张图片的` : ""}第 ${step} 步之后。`,
+  attemptsUnlisted: (count) => `另有 ${count} 次较早的尝试未列出。`,
+  interruptedHint: "中断的尝试不计为失败。",
   nextAttemptAt: (time) => `下次尝试最早于 ${time} 开始。`,
   jobCancel: "取消任务",
   jobRetry: "重试任务",
