@@ -130,7 +130,9 @@ fn check(context: &Context, window: &[Sample]) -> Result<(), Broken> {
     let is_known = |kind| matches!(kind, FaultKind::Crash { .. });
     let is_steady = faults.iter().all(|it| is_known(it.kind) && it.at_ms + 1_000 < first.at_ms);
     let decided = groups.iter().find(|group| is_majority(group, first));
-    match decided.filter(|_| is_steady && !groups.iter().any(|group| is_majority(group, last))) {
+    // A node that has returned meanwhile may be relied on.
+    let running = last.running.iter().map(|(machine, _)| *machine).collect();
+    match decided.filter(|_| is_steady && !is_majority(&running, last)) {
         Some(group) => {
             let sets = &last.voter_sets;
             Err(("quorum check", format!("{span}, {group:?} run, and the voters become {sets:?}")))
