@@ -24,7 +24,8 @@ views! {
 }
 
 pub(crate) async fn run(context: &Context) -> Result<Exit, Failure> {
-    let events = context.any_client(PATIENCE_ASK)?.cluster_events().await?;
+    let mut events = context.any_client(PATIENCE_ASK)?.cluster_events().await?;
+    events.sort_by_key(|event| event.last_ms);
 
     if context.output.is_json() {
         let events = list(&events, EventView::new);
@@ -32,24 +33,24 @@ pub(crate) async fn run(context: &Context) -> Result<Exit, Failure> {
     } else if events.is_empty() {
         note("no events are recorded; a cluster records them from feature level 27 on");
     } else {
-        let rows = Vec::from_iter(events.iter().map(|event| row(context, event)));
+        let rows = Vec::from_iter(events.iter().map(row));
         context.output.table(&HEADER, &rows)?;
     }
     Ok(Exit::Ok)
 }
 
-fn row(context: &Context, event: &ClusterEvent) -> Vec<String> {
-    let moment = |ms: u64| context.output.moment(ms);
+/// The times are absolute in a terminal too, so that they can be matched with leases and logs.
+fn row(event: &ClusterEvent) -> Vec<String> {
     let subject = match &event.region {
         Some(region) => format!("to {region} ({})", dash(event.cause.as_ref())),
         None => format!("node {}", dash(event.node)),
     };
     vec![
-        moment(event.last_ms),
+        rfc3339(event.last_ms),
         event.kind.clone(),
         subject,
-        dash(event.ended_ms.map(moment)),
+        dash(event.ended_ms.map(rfc3339)),
         event.count.to_string(),
-        dash((event.count > 1).then(|| moment(event.first_ms))),
+        dash((event.count > 1).then(|| rfc3339(event.first_ms))),
     ]
 }

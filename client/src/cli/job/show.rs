@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
-use crate::cli::output::text::{dash, note};
+use crate::cli::output::text::{dash, note, rfc3339};
 
 /// How long the cluster may take to confirm that an image is lost.
 const LOST_CHECK_MAX: Duration = Duration::from_secs(2);
@@ -63,7 +63,7 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
         rows.extend(webhook.error.map(|error| ("webhook error", error)));
     }
     let leases = info.into_iter().flat_map(JobInfo::lease_history);
-    rows.extend(leases.map(|lease| ("lease", describe_lease(context, &lease))));
+    rows.extend(leases.map(|lease| ("lease", describe_lease(&lease))));
     for attempt in &job.failed_attempts {
         let when = attempt.failed_ms.map(moment);
         let text = format!("node {}, {}: {}", dash(attempt.node), dash(when), attempt.error);
@@ -100,8 +100,8 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
     Ok(Exit::Ok)
 }
 
-fn describe_lease(context: &Context, lease: &LeaseRecord) -> String {
-    let moment = |ms: Option<u64>| dash(ms.map(|ms| context.output.moment(ms)));
+fn describe_lease(lease: &LeaseRecord) -> String {
+    let moment = |ms: Option<u64>| dash(ms.map(rfc3339));
     let mut text = format!("{}: node {}, {}", lease.number, lease.node, moment(lease.started_ms));
     text += &match &lease.cause {
         Some(cause) => format!(" to {}, {cause}", moment(lease.ended_ms)),

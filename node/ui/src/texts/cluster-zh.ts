@@ -87,7 +87,7 @@ export const clusterZh: typeof clusterEn = {
   eventsNone: "尚无事件。",
   eventName: "事件",
   eventEnded: "结束",
-  eventText: (kind, subject) => EVENTS[kind]?.(subject) ?? `${kind}：${subject}`,
+  eventText: (kind, subject) => EVENTS[kind]?.(subject) ?? `事件 ${kind}：${subject}`,
   eventRepeats: (count, since) => `自 ${since} 起共 ${count} 次`,
 
   // The job page.

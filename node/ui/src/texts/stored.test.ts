@@ -48,6 +48,7 @@ it("every template of a failure is in the server's source", () => {
     "cluster/src/leader/rollout.rs",
     "cluster/src/leader/deadlines.rs",
     "cluster/src/worker/attempt.rs",
+    "cluster/src/worker/attempt/fetch.rs",
     "engine/src/port.rs",
     "engine/src/process/pipes.rs",
     "engine/src/model_files/loras.rs",
