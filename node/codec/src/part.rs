@@ -76,6 +76,7 @@ fn lease_to_proto(lease: &LeasedJob) -> pb::LeasedJob {
         on_candidate: lease.is_on_candidate,
         last_attempt: lease.is_last_attempt,
         deferrals: lease.deferrals,
+        waiting: lease.waiting,
     }
 }
 
@@ -88,6 +89,7 @@ fn lease_from_proto(wire: pb::LeasedJob) -> Result<LeasedJob, DecodeError> {
     (lease.model, lease.is_on_candidate) = (wire.model.map(Arc::from), wire.on_candidate);
     lease.is_last_attempt = wire.last_attempt;
     lease.deferrals = wire.deferrals;
+    lease.waiting = wire.waiting;
     Ok(lease)
 }
 

@@ -178,16 +178,32 @@ impl State {
     /// `as_able` has declined. Below feature level 27, it tries them all.
     pub(crate) fn reconsider_declines(&mut self, node: NodeId, as_able: &BTreeSet<NodeId>) {
         let records_facts = self.records_facts();
-        for (job, nodes) in self.declined.clone() {
-            let declines = records_facts
+        for (job, mut nodes) in self.declined.clone() {
+            let inherits = records_facts
                 && nodes.len() < WORKERS_MAX
-                && nodes.iter().any(|other| *other != node && as_able.contains(other));
-            if declines == nodes.contains(&node) || self.indexed(&job).submit.is_transient() {
+                && nodes.iter().any(|it| *it != node && as_able.contains(it));
+            if inherits == nodes.contains(&node) || self.indexed(&job).submit.is_transient() {
                 continue;
             }
 
-            let others = nodes.into_iter().filter(|other| *other != node);
-            self.set_declined(job, others.chain(declines.then_some(node)).collect());
+            if inherits {
+                // Workers that come and go would otherwise fill every set.
+                nodes.retain(|other| self.is_present_or_awaited(*other));
+                nodes.insert(node);
+            } else {
+                nodes.remove(&node);
+            }
+
+            self.set_declined(job, nodes);
+            if self.declined[&job].is_empty() {
+                self.declined.remove(&job);
+            }
         }
+    }
+
+    fn is_present_or_awaited(&self, node: NodeId) -> bool {
+        node == AWAITED_WORKER
+            || self.nodes.contains_key(&node)
+            || self.pools.values().any(|pool| pool.awaited.contains_key(&node))
     }
 }

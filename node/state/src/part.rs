@@ -94,6 +94,8 @@ pub struct LeasedJob {
     pub is_last_attempt: bool,
     /// How often the job was deferred.
     pub deferrals: u32,
+    /// The jobs that wait in its queue. It stops at 8, so that a backlog does not change the part.
+    pub waiting: u32,
 }
 
 /// What has become of a job that a worker has held.
@@ -206,6 +208,7 @@ impl State {
             is_on_candidate: self.runs_on_candidate(job),
             is_last_attempt: job.attempts.len() + 1 >= job.submit.attempts_max as usize,
             deferrals: self.setbacks(id).map_or(0, |it| it.deferrals),
+            waiting: self.queue_counts(job.submit.queue.as_deref()).queued.min(8) as u32,
         }
     }
 
@@ -309,6 +312,7 @@ impl LeasedJob {
             is_on_candidate: false,
             is_last_attempt: false,
             deferrals: 0,
+            waiting: 0,
         }
     }
 }

@@ -25,6 +25,7 @@ use atelier_state::ending::Ending;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::part::Part;
 use atelier_state::pools::Protocol;
+use atelier_state::setbacks::LOST_LEASES_MAX;
 use atelier_state::{Fail, features};
 
 /// What the ending depends on, apart from the error and the worker's health.
@@ -34,6 +35,8 @@ pub(super) struct Case {
     pub(super) kind: Kind,
     pub(super) level: u32,
     pub(super) is_on_candidate: bool,
+    /// Which lease of the job it is, from 1.
+    pub(super) number: u32,
     pub(super) has_failed_before: bool,
     pub(super) is_handed_over: bool,
 }
@@ -75,6 +78,7 @@ impl Case {
             kind: Kind::of(job, part),
             level: part.features,
             is_on_candidate: part.lease(job.job).is_some_and(|lease| lease.is_on_candidate),
+            number: job.number,
             has_failed_before: job.failures > 0,
             is_handed_over,
         }
@@ -82,7 +86,10 @@ impl Case {
 
     /// Whether the ending depends on the worker's health.
     pub(super) fn needs_examination(&self, error: &WorkError) -> bool {
-        self.is_in_doubt(error) && error.symptom != Symptom::Vanished
+        // Below this level, the state does not limit the engines that a job loses.
+        let is_limited = self.level >= features::RECORDED_FACTS || self.number <= LOST_LEASES_MAX;
+        let is_lost = error.symptom == Symptom::Vanished && is_limited;
+        self.is_in_doubt(error) && !is_lost
     }
 
     /// Returns the ending; `None` if the lease has ended already. `fitness` is the result of the

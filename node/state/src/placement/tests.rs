@@ -225,3 +225,18 @@ proptest! {
         prop_assert_eq!(restored.speeds, state.speeds);
     }
 }
+
+/// The digest of release 0.4 has that entry.
+#[test]
+fn a_set_of_declines_stays_when_it_loses_the_awaited_worker() {
+    let (mut state, job, node) = (State::new(), JobId(1), NodeId(1));
+    apply(&mut state, Command::RaiseFeatures(RaiseFeatures { level: features::RESILIENCE }));
+    apply(&mut state, register(node, 1, 0, 0));
+    apply(&mut state, Command::Submit(Submit::new(job, "kind", "parameters".into())));
+    state.record_memory(node, &crate::capacity::WorkerMemory::new("", "", 9, 0));
+    state.set_declined(job, [crate::capacity::AWAITED_WORKER].into());
+
+    state.await_memory_of(node);
+
+    assert_eq!(state.declined.get(&job), Some(&BTreeSet::new()));
+}

@@ -110,10 +110,7 @@ impl State {
     pub(crate) fn set_declined(&mut self, id: JobId, nodes: BTreeSet<NodeId>) {
         let job = Arc::clone(&self.jobs[&id]);
         let before = self.group_of(&job);
-        match nodes.is_empty() {
-            true => self.declined.remove(&id),
-            false => self.declined.insert(id, nodes),
-        };
+        self.declined.insert(id, nodes);
 
         if job.phase == Phase::Queued {
             let after = self.group_of(&job);

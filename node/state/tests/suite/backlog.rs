@@ -64,3 +64,15 @@ fn a_new_worker_tries_the_backlog_only_if_its_catalog_differs_from_those_that_de
     run(&mut state, "catalog n4 changed");
     assert_eq!(placed(&state, &[4]), [(JobId(1), 4)], "its server has changed");
 }
+
+#[test]
+fn equal_workers_that_come_and_go_leave_no_declines_behind() {
+    let mut state = backlog(1);
+
+    for node in 10..30 {
+        join(&mut state, node, "1");
+        run(&mut state, &format!("remove n{node}"));
+    }
+
+    assert_eq!(state.declined_count(JobId(1)), 3);
+}

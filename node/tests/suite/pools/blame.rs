@@ -76,3 +76,23 @@ fn restarts_of_a_server_cost_a_workflow_no_attempt() {
     let shown = cluster.cli(&["job", "show", &id]).text;
     assert!(shown.contains("engine_lost") && shown.contains("succeeded"), "{shown}");
 }
+
+#[test]
+fn a_queue_outlasts_a_server_that_fails_every_workflow_with_an_ordinary_error() {
+    let Some((cluster, [server])) = start([Options::default()]) else { return };
+    let token = cluster.add_pool();
+    cluster.cli(&["config", "set", "jobs.attempts_max=1"]).ok();
+    server.set_faulty(true);
+    let submit =
+        |color| cluster.submit_workflow(PRIMARY, &graphs::failing_if_faulty(color, Fault::Raise));
+    let ids = Vec::from_iter((1..=8).map(submit));
+
+    let _worker = cluster.start_pool_worker("worker", &token, &server, &[]);
+    cluster
+        .until_job(PRIMARY, &ids[5], |job| job["lease_history"][0]["ended_ms"].as_u64() > Some(0));
+    server.set_faulty(false);
+
+    for (color, id) in (1..).zip(&ids) {
+        assert_eq!(pixels(&files(&cluster, PRIMARY, &until_ended(&cluster, id))), plain(color));
+    }
+}

@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 const OUTPUTS_BYTES_MAX: usize = 4 * MANIFEST_BYTES_MAX;
 /// Values of `outputs`.
 const VALUES_MAX: usize = 200_000;
+/// Linux's EIO, ENOSPC, ESTALE and EDQUOT.
+const DISK_ERRORS: [u32; 4] = [5, 28, 116, 122];
 
 /// A prompt that has ended.
 #[derive(Debug, Deserialize)]
@@ -49,15 +51,20 @@ struct Message {
 impl Message {
     /// Returns what the type of a graph node's error suggests.
     fn symptom(&self) -> Symptom {
-        // Python has subclasses of `OSError`, with other names, for the errors of a wrong path.
+        let is_of_disk = self.error_number().is_some_and(|it| DISK_ERRORS.contains(&it));
         match self.exception_type.rsplit('.').next() {
-            Some("OutOfMemoryError" | "MemoryError" | "AcceleratorError" | "OSError") => {
-                Symptom::Shortage
-            }
-            // PyTorch raises it for a wrong shape, and before version 2.8 for the GPU's errors.
-            Some("RuntimeError") => Symptom::Ambiguous,
+            Some("OutOfMemoryError" | "MemoryError" | "AcceleratorError") => Symptom::Shortage,
+            Some("OSError") if is_of_disk => Symptom::Shortage,
+            // Libraries raise these for a damaged image or a wrong shape. PyTorch before 2.8 also
+            // raises a `RuntimeError` for the GPU's errors.
+            Some("OSError" | "RuntimeError") => Symptom::Ambiguous,
             _ => Symptom::Plain,
         }
+    }
+
+    /// Returns the `errno` of an `OSError`, which ComfyUI sends only as the start of its message.
+    fn error_number(&self) -> Option<u32> {
+        self.exception_message.strip_prefix("[Errno ")?.split_once(']')?.0.parse().ok()
     }
 }
 

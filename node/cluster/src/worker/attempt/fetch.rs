@@ -87,8 +87,10 @@ impl Attempt<'_> {
             Err(error) => error,
         };
 
-        let what = if self.job.is_of_pool() { "an input" } else { "an input image" };
-        let error = WorkError::storage(format!("cannot fetch {what}: {error}"));
+        let error = WorkError::storage(match self.job.is_of_pool() {
+            true => format!("cannot fetch an input: {error}"),
+            false => format!("cannot fetch an input image: {error}"),
+        });
         match leases.is_lost(self.lease(), digest).await {
             true => Err(error.caused_by(Cause::Request)),
             false => Err(error),

@@ -8,8 +8,10 @@
 //! | The probe fails, or has misled before | no |
 //! | A shortage, and another unfinished job has failed here | no |
 //! | A shortage, and the job has had fewer than [`LONE_DEFERRALS_MAX`] deferrals | no |
-//! | An ambiguous error, and more than [`BAD_JOBS_MAX`] unfinished jobs have failed here | no |
 //! | Any other | yes |
+//!
+//! An ambiguous error counts as a shortage once more than [`BAD_JOBS_MAX`] jobs have failed in a row.
+//! While enough jobs wait to show that, it does not cost a job its last attempt.
 
 use atelier_engine::port::Symptom;
 use atelier_state::JobId;
@@ -19,7 +21,7 @@ use std::collections::BTreeSet;
 const JOBS_MAX: usize = 1_024;
 /// How often a job is deferred for a shortage that no other job has met.
 const LONE_DEFERRALS_MAX: u32 = 6;
-/// So many broken jobs at a time are plausible. With more, a broken GPU is likelier.
+/// So many broken jobs in a row are plausible. With more, a broken GPU is likelier.
 const BAD_JOBS_MAX: usize = 5;
 
 /// The failures of one worker since its last success.
@@ -50,6 +52,8 @@ pub(super) struct Failure {
     pub(super) job: JobId,
     /// How often the job was deferred before, on any worker.
     pub(super) deferrals: u32,
+    /// If this attempt is its last: the jobs that wait in its queue. Otherwise 0.
+    pub(super) waiting: usize,
     pub(super) symptom: Symptom,
     pub(super) has_passed_probe: bool,
 }
@@ -93,13 +97,22 @@ impl Evidence {
             return Finding::Healthy;
         }
 
-        let finding = match failure.symptom {
-            _ if !failure.has_passed_probe => Finding::Sick,
-            Symptom::Shortage if self.unfinished.len() > 1 => Finding::Sick,
-            Symptom::Ambiguous if self.unfinished.len() > BAD_JOBS_MAX => Finding::Sick,
-            Symptom::Shortage if failure.deferrals < LONE_DEFERRALS_MAX => Finding::Doubtful,
-            _ if self.probe_misleads => Finding::Doubtful,
-            _ => return Finding::Healthy,
+        let is_shortage = match failure.symptom {
+            Symptom::Ambiguous => self.failed.len() > BAD_JOBS_MAX,
+            symptom => symptom == Symptom::Shortage,
+        };
+        let is_shared = is_shortage && self.unfinished.len() > 1;
+        let untried = (failure.waiting + 1).saturating_sub(self.unfinished.len().max(1));
+        let awaits_evidence =
+            failure.symptom == Symptom::Ambiguous && self.failed.len() + untried > BAD_JOBS_MAX;
+        let may_pass = (is_shortage || awaits_evidence) && failure.deferrals < LONE_DEFERRALS_MAX;
+
+        let finding = if is_shared || !failure.has_passed_probe {
+            Finding::Sick
+        } else if may_pass || self.probe_misleads {
+            Finding::Doubtful
+        } else {
+            return Finding::Healthy;
         };
         remember(&mut self.deferred, failure.job);
         finding

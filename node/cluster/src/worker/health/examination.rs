@@ -55,9 +55,13 @@ impl Health {
             tracing::warn!(node = %self.node, %error, "health probe failed");
         }
 
-        let deferrals = lease.map_or(0, |lease| lease.deferrals);
-        let failure =
-            Failure { job, deferrals, symptom: error.symptom, has_passed_probe: probed.is_ok() };
+        let failure = Failure {
+            job,
+            deferrals: lease.map_or(0, |it| it.deferrals),
+            waiting: lease.filter(|it| it.is_last_attempt).map_or(0, |it| it.waiting as usize),
+            symptom: error.symptom,
+            has_passed_probe: probed.is_ok(),
+        };
         let mut monitor = self.monitor();
         match monitor.evidence.weigh(failure) {
             Finding::Healthy => return Fitness::Healthy,

@@ -138,13 +138,29 @@ fn a_symptom_casts_doubt_on_the_worker_only_as_far_as_other_jobs_bear_it_out() {
     ] {
         let mut evidence = Monitor::default().evidence;
         (1..=jobs).for_each(|job| _ = evidence.job_failed(JobId(job)));
-        let failure = Failure { job: JobId(1), deferrals, symptom, has_passed_probe: true };
+        let failure =
+            Failure { job: JobId(1), deferrals, waiting: 0, symptom, has_passed_probe: true };
         assert_eq!(evidence.weigh(failure), expected, "{symptom:?}, {jobs} jobs");
 
         evidence.job_succeeded();
         evidence.job_failed(JobId(1));
         assert_eq!(evidence.weigh(failure), Healthy, "{symptom:?}, after another job's success");
     }
+}
+
+#[test]
+fn jobs_that_have_ended_count_towards_a_row_of_ambiguous_errors() {
+    use super::evidence::{Failure, Finding};
+
+    let mut evidence = Monitor::default().evidence;
+    let findings = [1, 2, 3, 4, 5, 6].map(JobId).map(|job| {
+        evidence.unfinished.clear();
+        evidence.job_failed(job);
+        let symptom = atelier_engine::port::Symptom::Ambiguous;
+        evidence.weigh(Failure { job, deferrals: 0, waiting: 0, symptom, has_passed_probe: true })
+    });
+
+    assert_eq!(findings[4..], [Finding::Healthy, Finding::Doubtful]);
 }
 
 #[test]

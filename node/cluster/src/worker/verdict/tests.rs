@@ -25,6 +25,7 @@ const TABLE: &str = "
     again     R     Fail   Fail   Fail   End:Presumed  End:Presumed   End:Presumed
     vanished  I     Fail   Fail   Fail   End:Worker    Defer:Worker   LoseLease
     vanished  WP    Fail   Fail   Fail   End:Presumed  Defer:Worker   LoseLease
+    lethal    WP    Fail   Fail   Fail   End:Presumed  End:Presumed   LoseLease
     vanished  R     Fail   Fail   Fail   End:Worker    End:Worker     End:Worker";
 
 /// The same on a rollout's candidate.
@@ -48,7 +49,9 @@ fn error_of(name: &str) -> WorkError {
         "refused" => EngineError::Refused(text()).into(),
         "outside" => EngineError::Interrupted(text()).into(),
         "storage" => WorkError::storage(text()),
-        "vanished" => WorkError::from(EngineError::Crashed(text())).with_symptom(Symptom::Vanished),
+        "vanished" | "lethal" => {
+            WorkError::from(EngineError::Crashed(text())).with_symptom(Symptom::Vanished)
+        }
         _ => EngineError::Failed(text()).into(),
     }
 }
@@ -76,12 +79,14 @@ fn decide(name: &str, kind: char, level: u32, is_on_candidate: bool) -> String {
         kind,
         level,
         is_on_candidate,
+        number: if name == "lethal" { 33 } else { 1 },
         has_failed_before: name == "again",
         is_handed_over: name == "handover",
     };
 
     let error = error_of(name);
-    let fitness = if name == "healthy" { Fitness::Healthy } else { Fitness::Sick };
+    let fitness =
+        if ["healthy", "lethal"].contains(&name) { Fitness::Healthy } else { Fitness::Sick };
     let ending = case.ending(&error, case.needs_examination(&error).then_some(fitness), 3);
     let Some(command) = ending.map(|it| it.command_at(level, is_on_candidate)) else {
         return "-".to_owned();

@@ -172,17 +172,16 @@ fn only_an_entry_without_errors_has_a_result() {
         let error = entry(status, message, output).manifest(&classes()).expect_err("no result");
         assert!(error.to_string().contains(expected), "{error}");
     }
-    for (kind, symptom) in [
-        ("OSError", Symptom::Shortage),
-        ("torch.OutOfMemoryError", Symptom::Shortage),
-        ("RuntimeError", Symptom::Ambiguous),
-        ("FileNotFoundError", Symptom::Plain),
+    for (kind, message, symptom) in [
+        ("OSError", "[Errno 28] any words", Symptom::Shortage),
+        ("OSError", "image file is truncated", Symptom::Ambiguous),
+        ("torch.OutOfMemoryError", "any words", Symptom::Shortage),
+        ("RuntimeError", "CUDA error: out of memory", Symptom::Ambiguous),
+        ("ValueError", "[Errno 28] CUDA error: out of memory", Symptom::Plain),
     ] {
-        for message in ["[Errno 28] No space left on device", "CUDA error: an illegal access"] {
-            let raised = raised.replace("OSError", kind).replace("no /a/b", message);
-            let error = entry("error", &raised, file).manifest(&classes()).expect_err("no result");
-            assert_eq!((error.cause, error.symptom), (Cause::PresumedRequest, symptom), "{error}");
-        }
+        let raised = raised.replace("OSError", kind).replace("no /a/b", message);
+        let error = entry("error", &raised, file).manifest(&classes()).expect_err("no result");
+        assert_eq!((error.cause, error.symptom), (Cause::PresumedRequest, symptom), "{error}");
     }
     assert!(history::parse(b"{}").expect("JSON").is_none());
 }
