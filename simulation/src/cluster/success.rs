@@ -1,8 +1,7 @@
 //! I59: a valid job without a deadline never fails, whatever has gone wrong around it.
 //! I65: every job ends, after a bounded number of runs.
 //!
-//! The plan says which jobs are valid. No error of an
-//! engine, a disk or a link excuses a failure.
+//! The plan says which jobs are valid. No error of an engine, a disk or a link excuses a failure.
 
 use super::context::Context;
 use super::diary::number_in_state;

@@ -45,7 +45,8 @@ pub struct Reaper {
 
 /// How many lease times a node is shunned.
 const SHUN_LEASES: u32 = 4;
-/// As [`LOST_LEASES_MAX`] whatever the holder does, for workers that are back before they are missed. No drains come to so many.
+/// A job fails beyond so many leases, even if its worker is not silent. This covers workers that
+/// restart before they are missed. Drains alone never cause so many leases.
 const LEASES_MAX: u32 = 1_000;
 
 impl Reaper {

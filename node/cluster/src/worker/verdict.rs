@@ -13,8 +13,8 @@
 //! | any other | failed, by its likeliest cause |
 //!
 //! A job *can wait* from feature level 26 on, unless it is a request to a served model. On a
-//! rollout's candidate, it waits only for the storage, and fails the candidate instead. With weights
-//! of its own, it does that only if the worker is sick, which [`super::health`] finds out.
+//! rollout's candidate, an error of the engine counts against the candidate instead. For a job with
+//! its own weights, it counts only if the worker is sick, which [`super::health`] finds out.
 
 use super::health::Fitness;
 use super::{Assignment, LeaseKey, job_error};
