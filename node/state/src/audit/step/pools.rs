@@ -52,7 +52,7 @@ pub(super) fn check(
     }
     let is_sound = match (command, reply) {
         (_, Reply::Refused(_)) => true,
-        (Command::ChangePools(change), _) => came_about(change, after),
+        (Command::ChangePools(change), _) => came_about(change, before, after),
         (Command::RegisterNode(it), _) => it.serves.iter().all(|it| !after.pools.contains_key(it)),
         (Command::Submit(it), Reply::Submitted { duplicate: false, .. }) => is_admitted(before, it),
         _ => match command.failure() {
@@ -108,7 +108,7 @@ fn completes_in(before: &State, command: &Command, pool: &str) -> bool {
     job.is_some_and(|job| job.submit.queue.as_deref() == Some(pool))
 }
 
-fn came_about(change: &PoolChange, after: &State) -> bool {
+fn came_about(change: &PoolChange, before: &State, after: &State) -> bool {
     match change {
         PoolChange::Add(..) | PoolChange::Register(..) => {
             named_pool(change).is_some_and(|(name, protocol)| {
@@ -125,7 +125,11 @@ fn came_about(change: &PoolChange, after: &State) -> bool {
             after.pools.values().any(|pool| pool.contents.get(node) == Some(contents))
         }
         PoolChange::StopAwaiting(node) => {
-            after.pools.values().all(|pool| !pool.awaited.contains_key(node))
+            // A worker may have left several pools. The leader ends one wait at a time.
+            let waits = |state: &State| {
+                state.pools.values().filter(|pool| pool.awaited.contains_key(node)).count()
+            };
+            waits(after) == waits(before).saturating_sub(1)
         }
         PoolChange::NameFile(order) => after.file_names(&order.tenant).is_some(),
     }

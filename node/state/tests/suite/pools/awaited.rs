@@ -67,6 +67,23 @@ fn the_catalog_of_a_worker_stays_while_it_is_awaited() {
 }
 
 #[test]
+fn each_command_ends_one_wait_for_a_worker_that_has_left_two_pools() {
+    let mut rig = Rig::at_level(26);
+    let waits = |rig: &Rig| rig.state.pools().map(|(_, pool)| pool.awaited.len()).sum::<usize>();
+    for pool in ["studio", "another"] {
+        rig.run(&format!("join n5 serves={pool}"));
+        rig.run("contents n5 large");
+        rig.run("remove n5");
+    }
+    assert_eq!(waits(&rig), 2);
+
+    for left in [1, 0, 0] {
+        rig.run("stop-awaiting n5");
+        assert_eq!(waits(&rig), left);
+    }
+}
+
+#[test]
 fn the_first_comfyui_pool_is_marked_when_another_is_created() {
     let mut rig = Rig::at_level(26);
     ["studio", "another", "third"].iter().for_each(|pool| rig.run(&format!("add-pool {pool}")));
