@@ -9,6 +9,7 @@ use atelier_engine::text_to_image::loras_of;
 use atelier_state::blame::Cause;
 use atelier_state::fleet::FleetChange;
 use atelier_state::registry::{Registry, RegistryChange, RolloutPhase, RolloutStep};
+use atelier_state::setbacks::LOST_LEASES_MAX;
 use atelier_state::{Assign, Command, Fail, Job, JobId, NodeId, Phase, Reply, State, features};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,7 +70,7 @@ impl Served {
             (
                 Command::Fail(fail) | Command::EndAttempt(fail, Cause::Worker | Cause::Model),
                 Reply::Done,
-            ) if !fits_no_stable_worker(before, fail.job) => {
+            ) if !may_pay_for_candidate(before, fail.job) => {
                 // A retried `Fail` finds no lease.
                 let leased = before.job(fail.job).filter(|job| job.lease().is_some());
                 if let Some((was, is)) = leased.zip(after.job(fail.job)) {
@@ -198,7 +199,13 @@ fn is_fault_of_model(state: &State, fail: &Fail) -> bool {
         && !fits_no_stable_worker(state, fail.job)
 }
 
-/// Such a job uses up its attempts on the candidate, because it has nowhere else to go.
+/// Whether a failure on the candidate may cost an attempt: a job that has nowhere else to go must end.
+fn may_pay_for_candidate(state: &State, job: JobId) -> bool {
+    let lost_leases = state.setbacks(job).map_or(0, |it| it.lost_leases);
+    let is_spared = state.features() >= features::RECORDED_FACTS && lost_leases < LOST_LEASES_MAX;
+    fits_no_stable_worker(state, job) && !is_spared
+}
+
 fn fits_no_stable_worker(state: &State, job: JobId) -> bool {
     let mut stable = state.stable_workers().peekable();
     stable.peek().is_some() && stable.all(|node| state.is_declined(job, node))

@@ -86,6 +86,10 @@ impl State {
 
         let goes_to_stable = match consequences.strike {
             Penalty::Never => false,
+            // The candidate is at fault, and the job must run there again. A lost lease has a limit.
+            Penalty::Always if self.records_facts() && self.fits_no_stable_worker(fail.job) => {
+                return self.defer(index, fail, Cause::Worker, true);
+            }
             _ if self.fits_no_stable_worker(fail.job) => false,
             Penalty::IfJobSucceeds => self.has_room_to_compare(),
             Penalty::Always => true,

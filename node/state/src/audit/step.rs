@@ -50,6 +50,11 @@ pub fn check_step(
         Command::TooLarge(fail, _) | Command::EndAttempt(fail, Cause::Capacity) => {
             &declined_as(fail, after)
         }
+        Command::Fail(fail) | Command::EndAttempt(fail, Cause::Worker | Cause::Model)
+            if has_only_the_candidate(before, fail.job) =>
+        {
+            &declined_as(fail, after)
+        }
         Command::FailExternal(fail) | Command::EndAttempt(fail, _) => &Command::Fail(fail.clone()),
         Command::Defer(fail, _) | Command::LoseLease(fail) => &declined_as(fail, after),
         &Command::Decline(job, token) => {
@@ -97,6 +102,13 @@ fn declined_as(fail: &Fail, after: &State) -> Command {
         true => Command::Fail(Fail { permanent: true, ..fail.clone() }),
         false => Command::Revoke(Revoke { job, token, reason: RevokeReason::Drained }),
     }
+}
+
+/// Whether a job runs on a rollout's candidate, and must wait for it again if it fails there.
+fn has_only_the_candidate(state: &State, job: JobId) -> bool {
+    state.records_facts()
+        && state.job(job).is_some_and(|job| state.runs_on_candidate(job))
+        && state.fits_no_stable_worker(job)
 }
 
 /// Checks that a caller who has lost access is refused.

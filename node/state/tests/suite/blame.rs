@@ -5,6 +5,7 @@ use atelier_state::blame::{Cause, Penalty};
 use atelier_state::capacity::{AWAITED_WORKER, WorkerMemory};
 use atelier_state::fleet::FleetChange;
 use atelier_state::registry::{RolloutPhase, RolloutStep, STRIKES_MAX};
+use atelier_state::setbacks::LOST_LEASES_MAX;
 use atelier_state::{Command, Fail, JobId, NodeId, Phase, Refusal, Reply, State};
 
 /// Three workers of one class with so much spare memory.
@@ -192,6 +193,43 @@ fn a_job_that_fails_on_the_candidate_and_fits_nowhere_else_does_not_hold_up_the_
     assert_eq!(rig.placed(&[1, 2, CANARY]), [(1, CANARY)]);
     fail(&mut rig, 1, CANARY, Cause::Worker);
     assert!(rig.job(1).phase == Phase::Failed && rig.rollout().failed.is_empty());
+}
+
+/// A canary, and a job with one attempt that is too large for both stable workers.
+fn canary_with_a_large_job() -> Rig {
+    let mut rig = canary(100);
+    rig.run("raise 27");
+    rig.run("submit j1 attempts=1");
+    too_large(&mut rig, 1, 1);
+    too_large(&mut rig, 1, 2);
+    rig
+}
+
+#[test]
+fn a_job_that_only_the_candidate_can_run_keeps_its_attempts_when_the_engine_is_killed() {
+    let mut rig = canary_with_a_large_job();
+
+    fail(&mut rig, 1, CANARY, Cause::Worker);
+
+    assert!(rig.job(1).phase == Phase::Queued && rig.job(1).attempts.is_empty());
+    assert!(rig.rollout().failed.is_empty(), "it would wait for a stable worker");
+    rig.run("release j1");
+    assert_eq!(rig.placed(&[1, 2, CANARY]), [(1, CANARY)]);
+}
+
+#[test]
+fn a_job_that_only_the_candidate_can_run_ends_if_it_always_fails_there() {
+    let mut rig = canary_with_a_large_job();
+
+    for _ in 0..LOST_LEASES_MAX {
+        fail(&mut rig, 1, CANARY, Cause::Worker);
+        assert_eq!(rig.job(1).phase, Phase::Queued);
+        rig.run("release j1");
+    }
+    fail(&mut rig, 1, CANARY, Cause::Worker);
+
+    assert_eq!(rig.job(1).phase, Phase::Failed);
+    assert_eq!(rig.rollout().phase, RolloutPhase::Canary, "one job proves nothing");
 }
 
 #[test]
