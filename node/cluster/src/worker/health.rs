@@ -32,9 +32,10 @@ use atelier_state::regions::{RegionsChange, WorkerHealth};
 use atelier_state::{Command, NodeId, Reply, features};
 use futures_util::StreamExt;
 use monitor::{Monitor, Rules};
+use parking_lot::{Mutex, MutexGuard};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -255,7 +256,7 @@ impl Health {
     }
 
     fn monitor(&self) -> MutexGuard<'_, Monitor> {
-        self.monitor.lock().unwrap_or_else(PoisonError::into_inner)
+        self.monitor.lock()
     }
 }
 

@@ -8,10 +8,11 @@ use super::log_relay::LogRelay;
 use super::resource_usage;
 use crate::port::{EngineError, Symptom, WorkError};
 use atelier_proto::engine::v1::{EngineReply, EngineRequest, engine_reply::Reply};
+use parking_lot::Mutex;
 use std::fmt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
@@ -228,7 +229,7 @@ impl Process {
         let _ = self.child.start_kill();
         let status = tokio::time::timeout(KILL_WAIT, self.child.wait()).await;
         let _ = tokio::time::timeout(LAST_WORDS_WAIT, &mut self.line_reader).await;
-        let line = self.last_line.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let line = self.last_line.lock().take();
         match (line, status) {
             (Some(line), Ok(Ok(status))) => Some(format!("{line} ({status})")),
             (None, Ok(Ok(status))) => Some(format!("none ({status})")),
@@ -276,7 +277,7 @@ async fn read_lines(errors: ChildStderr, last_line: Arc<Mutex<Option<String>>>) 
         let text = text.trim_end();
         if !text.is_empty() {
             log.write(text);
-            let mut last_line = last_line.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last_line = last_line.lock();
             *last_line = Some(text.to_owned());
         }
     }

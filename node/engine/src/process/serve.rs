@@ -20,9 +20,10 @@ use atelier_proto::engine::v1::{
     self as wire, EngineReply, EngineRequest, engine_reply::Reply, engine_request::Request,
 };
 use atelier_state::Warning;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
@@ -316,7 +317,7 @@ impl<W: Write> Answers<W> {
     }
 
     fn send(&self, reply: Reply) -> Result<(), FrameError> {
-        answer(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), reply)
+        answer(&mut *self.0.lock(), reply)
     }
 }
 
@@ -344,7 +345,7 @@ const HALTED_WORKS_MAX: usize = 16;
 
 impl Halt {
     fn one(&self, work: u64) {
-        let mut halted = self.lock();
+        let mut halted = self.state.lock();
         halted.works.insert(work);
         if halted.works.len() > HALTED_WORKS_MAX {
             halted.works.pop_first();
@@ -352,20 +353,16 @@ impl Halt {
     }
 
     fn all(&self) {
-        self.lock().all = true;
+        self.state.lock().all = true;
     }
 
     fn holds(&self, work: u64) -> bool {
-        let halted = self.lock();
+        let halted = self.state.lock();
         halted.all || halted.works.contains(&work)
     }
 
     fn forget(&self, work: u64) {
-        self.lock().works.remove(&work);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Halted> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().works.remove(&work);
     }
 }
 
