@@ -1,8 +1,8 @@
 //! What tests and benchmarks of real processes share: the built programs, free ports, an S3 server,
 //! the production layout, and what happens when a prerequisite is missing.
 //!
-//! The hidden modules `comfyui`, `disk`, `network`, `slow_link` and `support` serve this workspace
-//! alone, and change with its tests.
+//! The hidden modules `comfyui`, `disk`, `network`, `polling`, `slow_link` and `support` serve this
+//! workspace alone, and change with its tests.
 
 #![forbid(unsafe_code)]
 
@@ -16,6 +16,8 @@ mod lora;
 mod minio;
 #[doc(hidden)]
 pub mod network;
+#[doc(hidden)]
+pub mod polling;
 mod process;
 mod production;
 #[doc(hidden)]

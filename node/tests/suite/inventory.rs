@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::operations::{Newcomer, TOKEN, until};
+use crate::operations::{Newcomer, TOKEN};
 use crate::support::models::{find, json_of, list, text_of};
 use crate::support::{Cluster, Setup, patient, risen};
 use atelier_client::{Client, CopyCondition, InventoryScope, JOB_OPTIONS_LEVEL, NodeId};
+use atelier_testing::polling::until;
 use serde_json::{Value, json};
 
 /// Starts three voters, and registers the LoRA `ink`. Returns its digest too.

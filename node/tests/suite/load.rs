@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::{Cluster, Dice, PATIENCE, Setup, resident_bytes};
 use atelier_diffusion::Image;
+use atelier_testing::polling::until;
 use futures_util::future::join_all;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
@@ -135,15 +136,6 @@ async fn crowd(door: Door, count: usize) -> Vec<TcpStream> {
 async fn jobs(door: Door, phases: &[&str]) -> Option<u64> {
     let queue = door.get("/api/v1/queue").await.json();
     phases.iter().map(|phase| queue[phase].as_u64()).sum()
-}
-
-/// Waits until something is so.
-async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
-    let start = Instant::now();
-    while !is_so().await {
-        assert!(start.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
-        sleep(Duration::from_millis(200)).await;
-    }
 }
 
 /// Everything that is no call, or a wrong one, is told so; in the shape that its library reads.

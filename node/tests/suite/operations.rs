@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, PATIENCE, Setup, command_line, ends, free_ports, patient, picture};
+use crate::support::{Cluster, Setup, command_line, ends, free_ports, patient, picture};
 use atelier_client::{
     Client, Error, JobId, MemberChange, MemberUpdate, NodeId, Options, Phase, Replacement, Role,
 };
+use atelier_testing::polling::until;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
@@ -66,17 +67,6 @@ impl Load {
             jobs.extend(accepted);
         }
         jobs
-    }
-}
-
-pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, look: impl Fn() -> F) -> T {
-    let start = Instant::now();
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(start.elapsed() < PATIENCE, "{what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 

@@ -107,7 +107,7 @@ async fn an_adopted_version_is_fetched_by_a_new_node_and_repaired_when_damaged()
     fs::write(&blob, damaged).unwrap();
     fs::File::open(&blob).unwrap().set_modified(modified).unwrap();
     joined.start_without_model(&join);
-    crate::operations::until("the file is repaired", || async {
+    atelier_testing::polling::until("the file is repaired", || async {
         let (code, _) = get("127.0.0.1", joined.http, "/readyz").await?;
         (code == 200 && fs::read(&blob).ok()? == intact).then_some(())
     })

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use atelier_peer::config::{Config, Member};
 use atelier_peer::peer::{Listeners, Outside, Peer};
@@ -80,14 +80,6 @@ fn get(port: u16, path: &str) -> Option<String> {
     Some(text)
 }
 
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < SOON, "{what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 /// The index of the peer that leads, as one of them says.
 fn leader(http: &[u16]) -> usize {
     let told = get(http[0], "/api/v1/cluster").unwrap();
@@ -126,7 +118,7 @@ fn every_client_behind_nginx_gets_its_picture_while_the_leader_is_killed() {
         (0..3).map(|at| peer(at + 1, directory.path(), http[at], grpc)).collect();
     let is_ready =
         |port: &u16| get(*port, "/readyz").is_some_and(|told| told.starts_with("HTTP/1.1 200"));
-    wait_until("every peer is ready", || http.iter().all(is_ready));
+    atelier_testing::eventually("every peer is ready", || http.iter().all(is_ready).then_some(()));
 
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/python/failover.py");
     let mut command = Command::new(python);

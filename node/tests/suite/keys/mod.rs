@@ -14,10 +14,10 @@ use atelier_proto::client::v1::{SubmitRequest, TextToImage};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::operations::until;
 use crate::support::Cluster;
 pub(crate) use crate::support::keys as access;
 use access::{JOB, JOBS, Uses, cli, close, connection, create, open_cluster, request, revoke};
+use atelier_testing::polling::until;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_key_fails_on_every_node_and_its_streams_end() {

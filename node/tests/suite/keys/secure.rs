@@ -17,8 +17,8 @@ use tonic::{Code, Request};
 
 use super::access::{self, JOBS, LEVEL, create, succeeds};
 use super::clients::{prometheus_scrapes, python_generates};
-use crate::operations::until;
 use crate::support::{Cluster, Setup, command_line, patient, picture, risen};
+use atelier_testing::polling::until;
 
 const NAME: &str = "test";
 /// The node that joins the first three.

@@ -7,10 +7,11 @@ use std::process::Command;
 use super::control_plane::ControlPlane;
 use super::helm::{OPTIONS, helm};
 use super::kubelet::{self, Machine, list, name_of, text};
-use super::{admin_client, eventually, in_namespace, init, run, try_run};
+use super::{admin_client, in_namespace, init, run, try_run};
 use crate::support::network::Network;
 use crate::support::{command_line, picture};
 use atelier_client::Client;
+use atelier_testing::polling::until;
 use serde_json::{Value, json};
 
 const VOTERS: &str = "app.kubernetes.io/component=voter";
@@ -62,7 +63,7 @@ fn workers_scale_to_zero_and_back() {
 
         // The next worker has only a worker token, and fetches the model from the voters.
         let accepted = client.submit_request(&picture("a blue square", 2, 2)).await.unwrap();
-        eventually(async || match read_trigger(&plane, (&network, 5)) {
+        until("the trigger asks for a slot", async || match read_trigger(&plane, (&network, 5)) {
             0 => Err("a job waits, but no slot is needed".to_owned()),
             _ => Ok(()),
         })
@@ -220,7 +221,7 @@ async fn assert_service_selects_only_voters(plane: &ControlPlane) {
 }
 
 async fn await_members(client: &Client, count: usize) {
-    eventually(async || match client.members().await {
+    until("the members are complete", async || match client.members().await {
         Ok(members) if members.len() == count => Ok(()),
         other => Err(format!("expected {count} members, got {other:?}")),
     })

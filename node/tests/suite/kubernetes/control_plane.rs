@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use super::{eventually, run, try_run};
+use super::{run, try_run};
 use crate::support::network::Network;
+use atelier_testing::polling::until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -48,7 +49,7 @@ impl ControlPlane {
              --service-account-signing-key-file {private}"
         );
         plane.spawn_program("kube-apiserver", &arguments);
-        eventually(async || {
+        until("the API server is ready", async || {
             let ready = try_run(&mut plane.kubectl_command(&["get", "--raw", "/readyz"]));
             ready.map_err(|_| plane.log("kube-apiserver"))
         })
@@ -101,7 +102,7 @@ impl ControlPlane {
         let process = self.processes.get_mut(name).unwrap();
         kill_process(Pid::from_child(process), Signal::TERM).unwrap();
         let exited = async || process.try_wait().unwrap().ok_or(format!("{name} still runs"));
-        let status = eventually(exited).await;
+        let status = until("the program has exited", exited).await;
         self.processes.remove(name);
         status
     }
@@ -138,7 +139,7 @@ impl ControlPlane {
 
     /// Waits until exactly `count` pods match a selector, and returns them in order of name.
     pub(super) async fn pods(&self, selector: &str, count: usize) -> Vec<Value> {
-        eventually(async || {
+        until("the pods exist", async || {
             let list = self.kubectl(&["get", "pods", "--output=json", "--selector", selector]);
             let list: Value = serde_json::from_str(&list).unwrap();
             let pods = list["items"].as_array().cloned().unwrap_or_default();

@@ -6,9 +6,10 @@ use std::fs;
 use std::process::Command;
 
 use super::control_plane::ControlPlane;
-use super::{eventually, try_run};
+use super::try_run;
 use crate::support::network::Network;
 use crate::support::{Setup, today};
+use atelier_testing::polling::until;
 use serde_json::Value;
 
 /// A network namespace of the test, and its number.
@@ -49,7 +50,7 @@ pub(super) async fn await_ready(plane: &ControlPlane, pod: &Value, id: u64) {
         let url = format!("{scheme}://{}:{port}{}", Network::host(id), text(&request["path"]));
         // Like a kubelet, it does not verify the certificate.
         let arguments = ["-qfksS", "--noproxy", "*", "--max-time", "5", &url];
-        eventually(async || {
+        until("the probe passes", async || {
             let response = try_run(Command::new("curl").args(arguments));
             response.map_err(|error| format!("{probe}: {error}\n{}", plane.log(name_of(pod))))
         })

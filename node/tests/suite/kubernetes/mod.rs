@@ -12,15 +12,13 @@ mod manifest;
 
 use std::fs;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
+use crate::support::command_line;
 use crate::support::network::{self, Network};
-use crate::support::{PATIENCE, command_line};
 use atelier_client::{Client, Options, Tls};
 
 const PROGRAMS: [&str; 6] =
     ["etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "curl", "openssl"];
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs the body of the test `kubernetes::{name}` in a network namespace of its own.
 fn in_namespace(name: &str, more_programs: &[&str], body: impl Future<Output = ()>) {
@@ -43,18 +41,6 @@ fn are_installed(programs: &[&str]) -> bool {
     let Some(name) = programs.iter().find(|name| !exists(name)) else { return true };
     atelier_testing::skip(&format!("{name} is missing"), "run `.ci/setup full` with micromamba");
     false
-}
-
-/// Repeats an attempt until it succeeds. Panics with its last error after a generous timeout.
-async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
-    let start = Instant::now();
-    loop {
-        match attempt().await {
-            Ok(value) => return value,
-            Err(error) => assert!(start.elapsed() < PATIENCE, "{error}"),
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
 }
 
 /// Returns a command's standard output, or everything that it printed if it fails.

@@ -16,6 +16,7 @@ use atelier_state::blame::Cause;
 use atelier_state::pools::Protocol;
 use atelier_testing::comfyui::workflows::{self as graphs, Fault};
 use atelier_testing::comfyui::{ComfyUi, Options};
+use atelier_testing::polling::until;
 use atelier_workflow::Manifest;
 use bytes::Bytes;
 use prost::Message;
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -149,15 +150,6 @@ fn is_idle(server: &ComfyUi) -> bool {
 
 fn count_files(folder: &Path) -> usize {
     fs::read_dir(folder).into_iter().flatten().count()
-}
-
-async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let reached = async {
-        while !holds() {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(WAIT_MAX, reached).await.expect(what);
 }
 
 #[track_caller]

@@ -1,6 +1,7 @@
 //! What the listeners of whole peers do when one leaves, and when too much is sent.
 
 use super::*;
+use atelier_testing::polling::until;
 use axum::body::Body;
 use axum::http::Request;
 use bytes::Bytes;
@@ -10,14 +11,6 @@ use std::convert::Infallible;
 use tokio::task::JoinHandle;
 use tower::ServiceExt;
 
-async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let begun = std::time::Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < SOON, "{what}: not within {SOON:?}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
-
 fn door_of(one: &Running) -> SocketAddr {
     one.peer.http_address().expect("it listens")
 }
@@ -26,7 +19,7 @@ fn door_of(one: &Running) -> SocketAddr {
 async fn held_at(one: &Running, peers: usize) -> [JoinHandle<String>; 2] {
     let state = || one.peer.raft().view().borrow().state.clone();
     let drawing = || state().nodes().filter(|(_, node)| node.slots > 0).count();
-    until("all draw", || state().features() == FEATURES && drawing() == peers).await;
+    until("all draw", async || state().features() == FEATURES && drawing() == peers).await;
     let paused = ask(door_of(one), "POST /api/v1/queue/pause", "{}").await;
     assert!(paused.starts_with("HTTP/1.1 200"), "{paused}");
     let calls = [
@@ -34,7 +27,7 @@ async fn held_at(one: &Running, peers: usize) -> [JoinHandle<String>; 2] {
         ("POST /v1/images/generations", r#"{"prompt": "a cat", "stream": true}"#),
     ];
     let held = calls.map(|(call, body)| tokio::spawn(ask(door_of(one), call, body)));
-    until("both are accepted", || state().queued_count() == 2).await;
+    until("both are accepted", async || state().queued_count() == 2).await;
     held
 }
 
@@ -47,7 +40,7 @@ async fn a_peer_that_leaves_answers_the_calls_that_it_holds() {
     let [blocking, streaming] = held_at(&leaves, 3).await;
     let (id, view) = (NodeId(leaves.config.node), running[0].peer.raft().view());
     let resume = async {
-        let has_left = || view.borrow().state.node(id).is_some_and(|node| node.slots == 0);
+        let has_left = async || view.borrow().state.node(id).is_some_and(|node| node.slots == 0);
         until("it draws no more", has_left).await;
         ask(door_of(&running[0]), "POST /api/v1/queue/resume", "{}").await;
     };
@@ -104,7 +97,7 @@ async fn followed_at(one: &Running) -> JoinHandle<String> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let state = || one.peer.raft().view().borrow().state.clone();
     let drawing = || state().nodes().filter(|(_, node)| node.slots > 0).count();
-    until("all draw", || state().features() == FEATURES && drawing() == 3).await;
+    until("all draw", async || state().features() == FEATURES && drawing() == 3).await;
 
     let prompt = r#"{"prompt": {"1": {"class_type": "SaveImage"}}, "client_id": "me"}"#;
     for (call, body) in
@@ -120,7 +113,7 @@ async fn followed_at(one: &Running) -> JoinHandle<String> {
     let mut socket = tokio::net::TcpStream::connect(door_of(one)).await.expect("it listens");
     socket.write_all(handshake.as_bytes()).await.expect("it takes the request");
     let jobs = &one.peer.servers.front.gateway.jobs;
-    until("the socket follows the prompt", || jobs.has_followed_prompts()).await;
+    until("the socket follows the prompt", async || jobs.has_followed_prompts()).await;
 
     tokio::spawn(async move {
         let mut received = Vec::new();

@@ -3,11 +3,12 @@
 use super::*;
 use crate::peer::watchdog::LEADER_TASK;
 use atelier_ports::{Dial, DialError, Entropy, Line, Purpose};
+use atelier_testing::polling::until;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::sync::Mutex;
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// The watchdog's second. Other waits of exactly one second are shortened too.
 const CHECK: Duration = Duration::from_millis(100);
@@ -112,7 +113,7 @@ impl Rig {
     }
 
     async fn elect_node_1(&self) {
-        until(async || {
+        until("node 1 is elected", async || {
             for node in self.others.iter().chain([&self.one]) {
                 if node.peer.raft().transfer_leader(NodeId(1)).await.is_ok() {
                     return true;
@@ -124,8 +125,10 @@ impl Rig {
     }
 
     async fn another_leads(&self) {
-        until(async || self.others.iter().any(|it| it.peer.raft().status().borrow().is_leader))
-            .await;
+        until("another node leads", async || {
+            self.others.iter().any(|it| it.peer.raft().status().borrow().is_leader)
+        })
+        .await;
     }
 
     async fn is_live(&self) -> bool {
@@ -144,7 +147,7 @@ impl Rig {
     /// Waits for longer than a stall takes to fail the node.
     async fn assert_survives(&self) {
         assert_eq!(timeout(70 * CHECK, self.one.peer.failed()).await.ok(), None);
-        until(async || self.is_live().await).await;
+        until("the node is live", async || self.is_live().await).await;
     }
 }
 
@@ -167,15 +170,6 @@ async fn start_faulty(config: Config, listeners: Listeners) -> (Running, Arc<Fau
     let address = format!("http://{}", peer.grpc_address().expect("it listens"));
     let channel = Channel::from_shared(address).expect("an address").connect_lazy();
     (Running { peer, config, client: AtelierClient::new(channel) }, ports)
-}
-
-async fn until(condition: impl AsyncFn() -> bool) {
-    let met = async {
-        while !condition().await {
-            sleep(CHECK / 4).await;
-        }
-    };
-    timeout(SOON, met).await.expect("the condition is met in time");
 }
 
 async fn assert_runs_a_job(node: &Running) {
@@ -229,7 +223,7 @@ async fn a_stalled_leader_gives_up_leadership_each_time_it_is_elected() {
     let rig = Rig::start(3).await;
     rig.leader_task().abort();
 
-    until(async || !rig.is_live().await).await;
+    until("the node is not live", async || !rig.is_live().await).await;
     rig.another_leads().await;
 
     rig.elect_node_1().await;
@@ -244,7 +238,8 @@ async fn a_leader_whose_only_thread_is_blocked_gives_up_leadership_and_can_recov
     rig.ports.set(Some(Fault::Block(rig.leader_task().id())));
 
     let is_stalled = &rig.one.peer.servers.front.is_stalled;
-    until(async || is_stalled.load(std::sync::atomic::Ordering::Relaxed)).await;
+    until("the stall is noticed", async || is_stalled.load(std::sync::atomic::Ordering::Relaxed))
+        .await;
     rig.another_leads().await;
 
     rig.ports.set(None);
@@ -256,7 +251,7 @@ async fn a_stalled_sole_voter_fails_livez_and_then_exits() {
     let rig = Rig::start(1).await;
     rig.leader_task().abort();
 
-    until(async || !rig.is_live().await).await;
+    until("the node is not live", async || !rig.is_live().await).await;
     let response = http(&rig.one, "/livez").await;
     assert!(response.starts_with("HTTP/1.1 503") && response.contains("no progress"), "{response}");
 
@@ -280,7 +275,7 @@ async fn a_leader_without_a_quorum_is_not_stalled() {
 async fn a_node_whose_raft_has_stopped_stays_up_to_report_it() {
     let rig = Rig::start(1).await;
     rig.one.peer.raft().shutdown().await;
-    until(async || rig.leader_task().is_finished()).await;
+    until("the leader's task ends", async || rig.leader_task().is_finished()).await;
 
     assert_eq!(timeout(10 * CHECK, rig.one.peer.failed()).await.ok(), None);
     assert!(rig.is_live().await);

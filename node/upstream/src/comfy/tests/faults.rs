@@ -55,7 +55,7 @@ async fn a_stopped_or_dropped_attempt_withholds_the_slot_until_its_prompt_has_en
     let dropped = worker.begin(&graphs::sleeping(1, 0.0, 1));
     server.until_running("TestSleep");
     dropped.task.abort();
-    eventually("the prompt is interrupted", || is_idle(&server)).await;
+    until("the prompt is interrupted", async || is_idle(&server)).await;
     worker.check_works(2).await;
 
     let mut interrupted = worker.begin(&graphs::sleeping(3, 0.0, 1));
@@ -113,7 +113,7 @@ async fn a_dead_executor_is_found_and_its_command_is_restarted() {
     check_error(ended, Cause::PresumedRequest, &["no progress", "engine.upstream_timeout_ms"]);
     assert!(!worker.is_ready());
     worker.until_unfit("stuck").await;
-    eventually("it is restarted", || fs::read(&starts).is_ok_and(|it| it.len() == 2)).await;
+    until("it is restarted", async || fs::read(&starts).is_ok_and(|it| it.len() == 2)).await;
     server.restart();
     worker.check_works(2).await;
 }
@@ -160,7 +160,7 @@ async fn polling_decides_without_a_socket_and_a_lost_response_cancels_the_prompt
     fault.send_replace(("/prompt", 504));
     check_error(worker.run(&graphs::sleeping(3, 0.0, 1)).await, Cause::Worker, &["504"]);
     fault.send_replace(("", 200));
-    eventually("the prompt is interrupted", || is_idle(&server)).await;
+    until("the prompt is interrupted", async || is_idle(&server)).await;
     worker.check_works(4).await;
 
     fault.send_replace(("/system_stats", 401));
@@ -189,7 +189,7 @@ async fn a_model_that_has_vanished_is_waited_for_and_an_unknown_one_is_not() {
     let Some(server) = ComfyUi::start(Options::default()) else { return };
     let worker = Worker::ready(settings(&server)).await;
     let catalog = worker.engine.pool().expect("it has a pool").catalog;
-    eventually("the catalog is read", || !catalog.borrow().is_empty()).await;
+    until("the catalog is read", async || !catalog.borrow().is_empty()).await;
 
     fs::remove_file(server.directory().join("models/checkpoints").join(MODEL)).expect("it goes");
     for (model, cause) in [(MODEL, Cause::Storage), ("other.safetensors", Cause::Capacity)] {

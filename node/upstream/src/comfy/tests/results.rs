@@ -40,7 +40,7 @@ async fn a_result_has_the_files_and_their_names_and_leaves_nothing_behind() {
 
     let folders =
         ["input/atelier", "output/a b&c", "output/video"].map(|it| server.directory().join(it));
-    eventually("the files are deleted", || folders.iter().all(|it| count_files(it) == 0)).await;
+    until("the files are deleted", async || folders.iter().all(|it| count_files(it) == 0)).await;
     assert!(folders.iter().all(|it| it.is_dir()));
     assert_eq!(server.get("/history"), json!({}));
 }
