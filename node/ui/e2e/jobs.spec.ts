@@ -166,9 +166,16 @@ test(
     await expect(attempt(page, 2)).toContainText(`Running node ${3 - node}`, SLOW);
     await expect(attempt(page, 1)).toContainText(`Interrupted node ${node}`);
     await page.reload();
-    await expect(attempt(page, 1)).toContainText("The worker was lost");
+    await expect(attempt(page, 1)).toContainText("The worker stopped responding");
     await confirm(page, "cancel", id);
     await expect(attempt(page, 2)).toContainText("Cancelled");
+
+    await page.goto(`${cluster.proxy}/#/cluster`);
+    const outage = page.locator("#events tr", { hasText: `Node ${node} was down` });
+    const ended = outage.locator("td").last();
+    await expect(outage).toBeVisible(SLOW);
+    await expect(ended).not.toContainText(/\d/);
     await cluster.node("start", node);
+    await expect(ended).toContainText(/\d\d:\d\d/, SLOW);
   },
 );
