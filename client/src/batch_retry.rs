@@ -8,7 +8,7 @@ use atelier_proto::client::v1::batch_outcome::Outcome;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use crate::budget::{Budget, Failure, Kind};
+use crate::budget::{Budget, Class, Failure, Kind};
 use crate::client::Client;
 use crate::convert;
 use crate::error::Error;
@@ -24,7 +24,7 @@ impl Client {
     ) -> Result<wire::SubmitBatchReply, Error> {
         let mut progress = Progress::new(jobs.len());
         if let Err(error) = self.send_pending(jobs, &mut progress).await {
-            if progress.outcomes.is_empty() {
+            if !progress.has_response {
                 return Err(error);
             }
             progress.give_up(&error);
@@ -52,7 +52,12 @@ impl Client {
                     Some(status) => Failure::new(&endpoint.address, &status),
                     None => return Ok(()),
                 },
-                Err(failure) => failure,
+                Err(failure) => {
+                    if failure.class == (Class::Elsewhere { maybe_done: true }) {
+                        progress.note_unknown(&failure.message);
+                    }
+                    failure
+                }
             };
             endpoint = self.go_on(&mut budget, failure, endpoint).await?;
         }
@@ -61,29 +66,33 @@ impl Client {
 
 /// What the responses so far have said about the jobs of a batch.
 struct Progress {
-    /// Empty until the first response, and then one for each job.
+    /// One for each job.
     outcomes: Vec<wire::BatchOutcome>,
+    has_response: bool,
     /// The positions of the jobs that the next attempt sends.
     pending: Vec<usize>,
 }
 
 impl Progress {
     fn new(jobs: usize) -> Self {
-        Self { outcomes: Vec::new(), pending: (0..jobs).collect() }
+        Self {
+            outcomes: vec![wire::BatchOutcome::default(); jobs],
+            has_response: false,
+            pending: (0..jobs).collect(),
+        }
     }
 
     /// Takes the outcomes of the pending jobs, and returns why some of them are still pending.
     fn record(&mut self, outcomes: Vec<wire::BatchOutcome>) -> Result<Option<Status>, Error> {
         convert::check_outcomes(self.pending.len(), outcomes.len())?;
-        if self.outcomes.is_empty() {
-            self.outcomes.resize(outcomes.len(), wire::BatchOutcome::default());
-        }
+        self.has_response = true;
 
         for (at, outcome) in self.pending.iter().zip(outcomes) {
-            // A node gives these two without looking for the job, which may have been accepted.
-            let proves_nothing = is_refused(&outcome, Code::Unavailable)
-                || is_refused(&outcome, Code::ResourceExhausted);
-            if !(proves_nothing && is_refused(&self.outcomes[*at], Code::DeadlineExceeded)) {
+            // Any other refusal may come from a node that has not seen the accepted job yet.
+            let is_proof = matches!(outcome.outcome, Some(Outcome::Accepted(_)))
+                || is_refused(&outcome, Code::InvalidArgument)
+                || is_refused(&outcome, Code::AlreadyExists);
+            if is_proof || !is_refused(&self.outcomes[*at], Code::DeadlineExceeded) {
                 self.outcomes[*at] = outcome;
             }
         }
@@ -92,6 +101,15 @@ impl Progress {
         self.pending.retain(|at| interruption(at).is_some());
         let causes = self.pending.iter().filter_map(interruption);
         Ok(causes.max_by_key(|status| status.code() == Code::DeadlineExceeded))
+    }
+
+    /// Notes that an attempt without a response may have submitted any pending job.
+    fn note_unknown(&mut self, cause: &str) {
+        let refusal =
+            wire::BatchRefusal { code: Code::DeadlineExceeded as u32, message: cause.to_owned() };
+        for at in &self.pending {
+            self.outcomes[*at].outcome = Some(Outcome::Refused(refusal.clone()));
+        }
     }
 
     /// An attempt without a usable response may have submitted any pending job.
@@ -156,6 +174,18 @@ mod tests {
             assert_eq!(respond(&mut progress, [code]), Some(Code::DeadlineExceeded));
         }
         assert_eq!(progress.outcomes, [outcome(Code::DeadlineExceeded)]);
+    }
+
+    #[test]
+    fn no_refusal_is_certain_after_a_first_attempt_without_a_response() {
+        let mut progress = Progress::new(3);
+        progress.note_unknown("no response");
+
+        let lagging = [Code::Ok, Code::ResourceExhausted, Code::NotFound];
+        assert_eq!(respond(&mut progress, lagging), Some(Code::DeadlineExceeded));
+
+        assert_eq!(progress.pending, [1, 2]);
+        assert!(progress.outcomes[1..].iter().all(|it| is_refused(it, Code::DeadlineExceeded)));
     }
 
     #[test]
