@@ -12,6 +12,7 @@ use super::bundle::{Bundle, CONFIG_DIRECTORY, DATA_DIRECTORY};
 use super::ca::CA_CERTIFICATE;
 use super::host::{self, has_data, write};
 use super::manager::{Managed, NODE, Program, WORKER};
+use super::mounts::missing_mount;
 use super::node_config::NodeConfig;
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
@@ -50,6 +51,12 @@ pub(super) async fn run(context: &Context, args: &InstallArgs) -> Result<Exit, F
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::new(Exit::Failed, "only root can install a service").hint("use sudo"));
     }
+    if let Some(point) = service.bundle.as_ref().and_then(|_| missing_mount(&service.data())) {
+        let text = format!("the data directory is below {}, which is not mounted", point.display());
+        return Err(Failure::new(Exit::Conflict, text)
+            .hint("mount it; if its disk is gone for good, remove its line from /etc/fstab, or its mount unit"));
+    }
+
     let missing = service.missing(directory, &service.data())?;
     let find = || Managed::find(service.program, args.supervisor.as_deref());
     let managed = (!args.no_start).then(find).transpose()?;

@@ -12,6 +12,7 @@ mod host;
 mod install;
 mod keepalived;
 mod manager;
+mod mounts;
 pub(crate) mod new_files;
 mod node_client;
 mod node_config;
