@@ -194,7 +194,7 @@ fn string(value: &RawValue) -> Option<String> {
     value.get().starts_with('"').then(|| serde_json::from_str(value.get()).ok())?
 }
 
-fn linked_node(value: &RawValue) -> Option<String> {
+pub(crate) fn linked_node(value: &RawValue) -> Option<String> {
     let link = value.get().starts_with('[').then(|| serde_json::from_str(value.get()).ok())?;
     link.map(|(id, _): (String, u64)| id)
 }

@@ -23,6 +23,7 @@ mod manifest;
 pub mod media;
 pub mod packing;
 mod request;
+mod text_inputs;
 pub mod validation;
 
 pub use error::WorkflowError;
