@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   atomic:  temporary file ──► sync ──► rename ──► sync of the directory
+//!   group:   a shared directory's group and permissions ──► what is created in it
 //!   text:    UTF-8 or UTF-16, with any line endings ──► String ──► hints, if it does not parse
 //! ```
 //!
@@ -11,5 +12,7 @@
 
 #[cfg(unix)]
 pub mod atomic;
+#[cfg(unix)]
+pub mod group;
 pub mod hints;
 pub mod text;
