@@ -28,6 +28,11 @@ pub struct ErasureScope {
     pub kept_jobs: Option<u64>,
     /// The uploads that have a name for workflows.
     pub named_files: u64,
+    /// The URL of the object storage, if that keeps old versions of what is deleted.
+    pub versioned_storage: Option<String>,
+    /// Whether the cluster was restored, so that the kept jobs may also be those of a cluster that
+    /// still runs.
+    pub shares_kept_jobs: bool,
 }
 
 /// How far an erasure has come.
@@ -55,9 +60,24 @@ impl Client {
         job: Option<JobId>,
     ) -> Result<ErasureScope, Error> {
         let request = wire::EraseRequest { dry_run: true, ..request(tenant.unwrap_or(""), job) };
-        let wire::EraseReply { tenant, jobs, kept_jobs, named_files } =
-            self.call(Kind::Read, &ERASURES, ErasuresClient::erase, request).await?;
-        Ok(ErasureScope { tenant, job, jobs, kept_jobs, named_files })
+        let wire::EraseReply {
+            tenant,
+            jobs,
+            kept_jobs,
+            named_files,
+            versioned_storage,
+            shares_kept_jobs,
+        } = self.call(Kind::Read, &ERASURES, ErasuresClient::erase, request).await?;
+        let versioned_storage = Some(versioned_storage).filter(|url| !url.is_empty());
+        Ok(ErasureScope {
+            tenant,
+            job,
+            jobs,
+            kept_jobs,
+            named_files,
+            versioned_storage,
+            shares_kept_jobs,
+        })
     }
 
     /// Begins to erase the records, inputs, images and kept results of the jobs in a scope, including

@@ -57,6 +57,12 @@ pub(crate) async fn run(context: &Context, args: EraseArgs) -> Result<Exit, Fail
     if (scope.jobs, scope.kept_jobs, scope.named_files) == (0, Some(0), 0) {
         note("warning: no such job was found; check the spelling, unless it was deleted earlier");
     }
+    if scope.shares_kept_jobs {
+        note(
+            "warning: this cluster was restored, so it also erases what its original has kept; \
+             do not erase in a copy while the original still uses the same storage",
+        );
+    }
     if args.dry_run {
         note("dry run: nothing was changed");
         return report(context, &scope, "would erase", Outcome::Planned).await;
@@ -134,14 +140,30 @@ async fn report(
     let backups = Vec::from_iter(backups.into_iter().map(remaining));
 
     if context.output.is_json() {
-        let ErasureScope { tenant, job, jobs, kept_jobs, named_files, .. } = scope.clone();
+        let ErasureScope { tenant, job, jobs, kept_jobs, named_files, versioned_storage, .. } =
+            scope.clone();
         let job = job.map(|job| job.to_string());
-        let body = Body::Erasure { outcome, tenant, job, jobs, kept_jobs, named_files, backups };
+        let body = Body::Erasure {
+            outcome,
+            tenant,
+            job,
+            jobs,
+            kept_jobs,
+            named_files,
+            backups,
+            versioned_storage,
+        };
         context.output.document(&Document::from(body))?;
         return Ok(exit);
     }
 
     context.output.line(&format!("{verb} {}", describe(scope)))?;
+    if let Some(storage) = &scope.versioned_storage {
+        note(&format!(
+            "{storage} keeps old versions of deleted objects; kept jobs stay readable there until a \
+             lifecycle rule expires noncurrent versions, or you delete those"
+        ));
+    }
     if !backups.is_empty() {
         note("these backups may still hold it; after restoring one, erase it again");
         let row = |backup: RemainingBackup| {

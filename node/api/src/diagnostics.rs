@@ -10,6 +10,7 @@ mod backups;
 mod cluster;
 mod consensus;
 mod erasures;
+mod marker;
 mod other_cluster;
 mod shared;
 mod shared_config;
@@ -173,13 +174,20 @@ impl Diagnostics {
         let ways = join_all(others.map(|(node, address)| self.way_to(&status, *node, address)));
         let (disk, backups) = (self.check_disk(), self.check_backups());
         let (model, config) = (self.check_model(&engines), self.check_shared_config(&status));
-        let (disk, backups, (model, model_files), ways, config, learners) =
-            tokio::join!(disk, backups, model, ways, config, self.check_learners(&status));
+        let (disk, backups, (model, model_files), ways, config, learners, marker) = tokio::join!(
+            disk,
+            backups,
+            model,
+            ways,
+            config,
+            self.check_learners(&status),
+            self.check_marker()
+        );
         let consensus = consensus::findings(self.replica.log.diagnosis());
         let mut findings = [vec![part_in_raft(&status)], consensus, disk].concat();
         let usage = self.artifacts.usage();
         findings.extend(usage.map(|it| rules::image_store(it.bytes, it.bytes_max, it.is_full)));
-        findings.extend(self.check_certificates(&status).into_iter().chain(backups));
+        findings.extend(self.check_certificates(&status).into_iter().chain(marker).chain(backups));
         let (state, now_ms) = (self.replica.state(), self.clock.wall_ms());
         findings.extend(archive::check(&state, self.archiver.as_deref(), now_ms));
         findings.extend(webhooks::check(&state, now_ms).filter(|_| status.is_leader));

@@ -7,15 +7,20 @@ use crate::gateway::Common;
 use crate::messages::errors;
 use crate::replica::{Replica, level_needed};
 use crate::requests::Requests;
-use atelier_ports::RaftStatus;
+use atelier_artifacts::Artifacts;
 use atelier_ports::archive::ArchiveService;
 use atelier_ports::lineage::generation_of;
+use atelier_ports::{Clock, RaftStatus};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
 use atelier_state::erasure::{Erasure, ErasureStep, Scope};
 use atelier_state::{Command, features};
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::{Code, Status};
+
+/// For the storage to say whether it keeps old versions.
+const VERSIONS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Erases jobs and tenants.
 pub(crate) struct Erasures {
@@ -23,6 +28,8 @@ pub(crate) struct Erasures {
     requests: Arc<Requests>,
     archive: Arc<Archive>,
     archiver: Option<Arc<dyn ArchiveService>>,
+    artifacts: Arc<Artifacts>,
+    clock: Arc<dyn Clock>,
 }
 
 impl Erasures {
@@ -32,6 +39,8 @@ impl Erasures {
             requests: common.requests.clone(),
             archive: archive.clone(),
             archiver: common.parts.archive.clone(),
+            artifacts: common.parts.artifacts.clone(),
+            clock: common.parts.clock.clone(),
         }
     }
 
@@ -52,11 +61,16 @@ impl Erasures {
             let mut reply = wire::EraseReply {
                 tenant: scope.tenant.to_string(),
                 jobs: state.count_jobs_in(&scope) as u64,
-                kept_jobs: None,
                 named_files: names.map_or(0, |names| names.len() as u64),
+                ..Default::default()
             };
             if request.dry_run {
-                reply.kept_jobs = self.count_kept(&scope).await;
+                let (kept_jobs, versioned) =
+                    tokio::join!(self.count_kept(&scope), self.versioned_storage());
+                reply.kept_jobs = kept_jobs;
+                reply.versioned_storage = versioned.unwrap_or_default();
+                reply.shares_kept_jobs =
+                    generation_of(&self.replica.cluster()) > 0 && kept_jobs != Some(0);
                 return Ok(reply);
             }
 
@@ -120,6 +134,13 @@ impl Erasures {
             }
             Err(status) => Err(status),
         }
+    }
+
+    /// Returns the location of the storage, if that keeps old versions.
+    async fn versioned_storage(&self) -> Option<String> {
+        let storage = self.artifacts.bucket()?;
+        let has_versions = self.clock.timeout(VERSIONS_WAIT_MAX, storage.has_versions()).await?;
+        has_versions.then(|| storage.location().to_owned())
     }
 
     /// Returns `None` if this node cannot read the cluster's object storage.

@@ -26,7 +26,7 @@ use atelier_ports::Clock;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
 use atelier_proto::transfer::patience;
-use atelier_state::Digest;
+use atelier_state::{Digest, JobId};
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
 use image::RgbImage;
@@ -211,7 +211,12 @@ impl Inputs {
     /// Keeps a preview as large as its picture would be, at this peer alone: it is asked for at once, or never.
     ///
     /// None where there is no preview, or one that is too small to be enlarged.
-    pub async fn put_preview(&self, preview: Bytes, size: (u32, u32)) -> Option<Digest> {
+    pub async fn put_preview_of(
+        &self,
+        job: JobId,
+        preview: Bytes,
+        size: (u32, u32),
+    ) -> Option<Digest> {
         let settings = self.replica.state().settings().clone();
         let enlarged = move || {
             // Our own, and an eighth of the picture's size.
@@ -228,7 +233,7 @@ impl Inputs {
             })
         };
         let png = self.requests.beside(enlarged).await.ok()?;
-        self.artifacts.put(png).await.ok()
+        self.artifacts.put_for_job(job, png).await.ok()
     }
 }
 

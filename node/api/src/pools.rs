@@ -1,5 +1,6 @@
 //! Lists, adds and removes pools, and decides which one a caller means.
 
+pub(crate) mod binding;
 pub(crate) mod file_path;
 pub(crate) mod names;
 mod submit;

@@ -119,9 +119,6 @@ impl Results {
     /// Fetches an artifact that the caller may see, from this node, a peer or the archive.
     async fn artifact(&self, context: &RequestContext, digest: &str) -> Result<Bytes, Status> {
         let digest = convert::digest(digest)?;
-        if self.is_being_erased(context, digest).await? {
-            return Err(not_fetched(FetchError::NotFound(digest)));
-        }
         let is_result =
             || is_visible_result(&self.replica.state(), &context.principal.identity, digest);
         let fetched = self.fetch_visible_or_archived(context, digest).await?;

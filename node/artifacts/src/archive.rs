@@ -35,6 +35,11 @@ impl Artifacts {
         Artifacts { bucket, ..self }
     }
 
+    /// Returns the node's object storage.
+    pub fn bucket(&self) -> Option<&dyn BlobStore> {
+        self.bucket.as_deref()
+    }
+
     /// Reads an image from the bucket, whether or not the cluster still has its job.
     ///
     /// It begins with a tenant's own copy. Any tenant's copy with this digest will do, so the caller

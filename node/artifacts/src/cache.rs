@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -196,6 +196,18 @@ impl Shelf for Cache {
 
     fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>> {
         Box::pin(async move { self.inner.remove(digest).await.map(|()| self.record(digest, None)) })
+    }
+
+    fn owners(&self, digest: Digest) -> BoxFuture<'_, Result<BTreeSet<String>, ShelfError>> {
+        self.inner.owners(digest)
+    }
+
+    fn set_owners(
+        &self,
+        digest: Digest,
+        owners: BTreeSet<String>,
+    ) -> BoxFuture<'_, Result<(), ShelfError>> {
+        self.inner.set_owners(digest, owners)
     }
 
     fn space(&self) -> BoxFuture<'_, Option<(u64, u64)>> {

@@ -2,23 +2,21 @@
 
 use super::inventory::{Care, needs};
 use super::models::blocking;
+use super::owners::FileOwner;
 use super::{Artifacts, until};
 use atelier_ports::blob_store::ShelfError;
 use atelier_state::job::Digest;
-use atelier_state::mutants::FeatureBug;
-use atelier_state::{FencingToken, JobId, State};
+use atelier_state::{FencingToken, JobId, State, features};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How much longer the files are kept that a running job may have stored. A result is named only
-/// when its last file has arrived, which takes long on a slow link.
+/// How much longer a file without an owner is kept while a job runs, which may have stored it. A
+/// result is named only when its last file has arrived, which takes long on a slow link.
 pub const RUNNING_JOB_GRACE: Duration = Duration::from_secs(6 * 60 * 60);
 
-/// The age of an erased file from which this node knows the lease that may have stored it again.
-const ERASED_AGE_MIN: Duration = Duration::from_secs(5);
-
-/// When the running leases began, as far as collections have seen it.
+/// When the running leases began, as far as collections have seen it. Earlier releases record no
+/// owners, so only this protects the files that their nodes store.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseAges {
     observed_at: Option<Duration>,
@@ -49,52 +47,45 @@ impl Artifacts {
         if !self.parts.status.borrow().follows_closely() {
             return Ok(0);
         }
-        self.delete_unneeded(self.settings.unnamed_kept, |_| true).await
+        let delay = self.settings.unnamed_kept;
+        let old = self.old_images(delay).await?;
+        Ok(self.delete_unneeded(old, delay, |_, _, _| true).await?.len())
     }
 
-    /// Deletes those files of erased jobs that nothing else needs, without the usual delay. Returns
-    /// the ones that must wait, because a running job or backup may need them.
-    ///
-    /// # Errors
-    /// When the local store fails.
-    pub async fn erase(&self, files: BTreeSet<Digest>) -> Result<BTreeSet<Digest>, ShelfError> {
-        if files.is_empty() || !self.parts.status.borrow().follows_closely() {
-            return Ok(files);
-        }
-        if FeatureBug::ErasureTakesSharedFiles.is_on() {
-            for file in &files {
-                self.parts.shelf.remove(*file).await?;
-            }
-        }
-
-        self.delete_unneeded(ERASED_AGE_MIN, |digest| files.contains(digest)).await?;
-        let left = &files & &self.old_images(Duration::ZERO).await?;
-        Ok(self.without_needed(left, Care::Retained).await)
-    }
-
-    /// Deletes the selected images that are unneeded, and older by `delay` than every lease.
-    async fn delete_unneeded(
+    /// Deletes those of some files that are unneeded, have the age `delay`, and belong to no running
+    /// attempt. Each of a file's owners must be `is_free`. Returns the deleted files.
+    pub(crate) async fn delete_unneeded(
         &self,
+        files: BTreeSet<Digest>,
         delay: Duration,
-        is_selected: impl Fn(&Digest) -> bool,
-    ) -> Result<usize, ShelfError> {
+        is_free: impl Fn(&State, Digest, &FileOwner) -> bool,
+    ) -> Result<BTreeSet<Digest>, ShelfError> {
         let oldest_lease = self.lease_ages.lock().oldest(&self.state(), self.parts.clock.now());
-        let age_min = delay + oldest_lease;
+        let mut deleted = BTreeSet::new();
 
-        let mut unused = self.old_images(age_min).await?;
-        unused.retain(is_selected);
-        let unused = self.without_needed(unused, Care::Retained).await;
+        let unused = self.without_needed(files, Care::Retained).await;
         if unused.is_empty() {
-            return Ok(0);
+            return Ok(deleted);
         }
         let unused = &unused - &self.pinned(&unused).await;
         // Asking took time, in which a job may have been accepted or an image stored again.
         let unused = self.without_needed(unused, Care::Retained).await;
-        let mut deleted = 0;
-        for digest in &unused & &self.old_images(age_min).await? {
-            if self.state().artifact_holders(&digest).is_none() {
-                self.parts.shelf.remove(digest).await?;
-                deleted += 1;
+
+        let stored = self.parts.shelf.list().await?;
+        for (file, age) in stored.into_iter().filter(|(file, _)| unused.contains(file)) {
+            let _lock = self.traffic.lock(file).await;
+            let owners = self.owners_here(file).await?;
+            let state = self.state();
+
+            let knows_owners = !owners.is_empty() && state.features() >= features::RECORDED_FACTS;
+            let age_min = if knows_owners { delay } else { delay + oldest_lease };
+            let is_held = state.artifact_holders(&file).is_some()
+                || owners.iter().any(|it| it.is_running(&state) || !is_free(&state, file, it));
+            drop(state);
+
+            if age >= age_min && !is_held {
+                self.parts.shelf.remove(file).await?;
+                deleted.insert(file);
             }
         }
         Ok(deleted)

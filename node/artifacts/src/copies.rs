@@ -4,11 +4,11 @@
 //! just died costs the hedge delay instead of the whole timeout.
 
 use super::Artifacts;
+use super::owners::Transfer;
 use super::peers::Candidate;
 use crate::reserve::stores_no_images;
 use atelier_ports::RaftStatus;
 use atelier_state::State;
-use atelier_state::job::Digest;
 use atelier_state::limits::HOLDERS_MAX;
 use atelier_state::mutants::{self, FeatureBug, Mutant};
 use atelier_state::roster::NodeId;
@@ -103,7 +103,7 @@ impl Artifacts {
     /// It also returns at `deadline`, but not before there is a holder.
     pub(crate) async fn copy(
         &self,
-        digest: Digest,
+        transfer: &Transfer,
         bytes: &Bytes,
         status: &RaftStatus,
         goal: &Goal,
@@ -123,7 +123,7 @@ impl Artifacts {
             if let Some(index) = goal.next(&assumed, &candidates) {
                 let to = candidates.remove(index);
                 expected.push(to.clone());
-                requests.push(async move { (to.node, self.send(&to, digest, bytes).await) });
+                requests.push(async move { (to.node, self.send(&to, transfer, bytes).await) });
                 continue;
             }
             // While a site is down, waiting for it would slow every job.

@@ -4,6 +4,9 @@
 //! directory is flushed: after power loss it is there whole or not at all. What is read is hashed
 //! again; a file whose bytes have another digest is renamed to `….corrupt`, kept for whoever looks
 //! into it, and never served. Blocking calls run on tokio's threads for them.
+//!
+//! A file's owners are empty files in `<directory>.owners/<digest>/`. They are created before it, and
+//! are not flushed by themselves: a journaling file system commits them no later than the file.
 
 use atelier_files::atomic::{self, Durability, UNFINISHED};
 use atelier_ports::blob_store::{Shelf, ShelfError};
@@ -11,7 +14,8 @@ use atelier_ports::tasks;
 use atelier_state::job::Digest;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use std::fs::{self, OpenOptions};
+use std::collections::BTreeSet;
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -42,6 +46,35 @@ impl DirectoryShelf {
 
     fn path(&self, digest: Digest) -> PathBuf {
         self.directory.join(digest.to_string())
+    }
+
+    fn owners_path(&self, digest: Digest) -> PathBuf {
+        self.directory.with_added_extension(OWNERS).join(digest.to_string())
+    }
+
+    fn read_owners(&self, digest: Digest) -> io::Result<BTreeSet<String>> {
+        let entries = match fs::read_dir(self.owners_path(digest)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeSet::new()),
+            entries => entries?,
+        };
+        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    }
+
+    fn write_owners(&self, digest: Digest, owners: &BTreeSet<String>) -> io::Result<()> {
+        let (folder, before) = (self.owners_path(digest), self.read_owners(digest)?);
+        for added in owners.difference(&before) {
+            fs::create_dir_all(&folder)?;
+            File::create(folder.join(added))?;
+        }
+        for removed in before.difference(owners) {
+            fs::remove_file(folder.join(removed))?;
+        }
+
+        // It is missing if the file never had an owner.
+        if owners.is_empty() {
+            let _ = fs::remove_dir(folder);
+        }
+        Ok(())
     }
 
     fn entries(&self) -> Result<Vec<PathBuf>, ShelfError> {
@@ -102,7 +135,9 @@ impl DirectoryShelf {
         let path = self.path(digest);
         match fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(medium("drop", &path, &error)),
-            _ => Ok(()),
+            _ => self
+                .write_owners(digest, &BTreeSet::new())
+                .map_err(|error| medium("drop", &self.owners_path(digest), &error)),
         }
     }
 
@@ -122,6 +157,7 @@ impl DirectoryShelf {
 }
 
 const CORRUPT: &str = "corrupt";
+const OWNERS: &str = "owners";
 
 impl Shelf for DirectoryShelf {
     fn put(&self, digest: Digest, bytes: Bytes) -> BoxFuture<'_, Result<(), ShelfError>> {
@@ -157,6 +193,24 @@ impl Shelf for DirectoryShelf {
 
     fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>> {
         self.beside(move |shelf| shelf.drop_file(digest))
+    }
+
+    fn owners(&self, digest: Digest) -> BoxFuture<'_, Result<BTreeSet<String>, ShelfError>> {
+        self.beside(move |shelf| {
+            let owners = shelf.read_owners(digest);
+            owners.map_err(|error| medium("list", &shelf.owners_path(digest), &error))
+        })
+    }
+
+    fn set_owners(
+        &self,
+        digest: Digest,
+        owners: BTreeSet<String>,
+    ) -> BoxFuture<'_, Result<(), ShelfError>> {
+        self.beside(move |shelf| {
+            let written = shelf.write_owners(digest, &owners);
+            written.map_err(|error| medium("write", &shelf.owners_path(digest), &error))
+        })
     }
 
     fn space(&self) -> BoxFuture<'_, Option<(u64, u64)>> {

@@ -14,11 +14,14 @@ pub mod checkpoints;
 mod collect;
 mod copies;
 mod directory;
+mod erase;
 mod fetch;
 mod hand_over;
 pub mod inventory;
+mod lease_files;
 mod legacy;
 pub mod models;
+mod owners;
 mod peers;
 mod repair;
 mod reserve;
@@ -30,7 +33,9 @@ pub use archive::{ArchivedImage, IMAGE_COPIES_MAX, OldIndex, image_index, tenant
 pub use cache::CacheUsage;
 pub use collect::RUNNING_JOB_GRACE;
 pub use directory::DirectoryShelf;
+pub use erase::Sweep;
 pub use inventory::InventoryService;
+pub use owners::Ownership;
 pub use uploads::{UPLOAD_TENANT, UploadError, UploadUsage};
 pub use wire::chunks_of;
 
@@ -40,13 +45,14 @@ use atelier_ports::blobs::BlobStore;
 use atelier_ports::tasks;
 use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, RaftStatus};
-use atelier_state::State;
 use atelier_state::job::{Digest, JobId};
 use atelier_state::limits::HOLDERS_MAX;
-use atelier_state::mutants::{self, Mutant};
+use atelier_state::mutants::{self, FeatureBug, Mutant};
 use atelier_state::roster::NodeId;
+use atelier_state::{FencingToken, Job, State};
 use bytes::Bytes;
 use cache::Cache;
+use owners::{FileOwner, Holder, Transfer};
 use parking_lot::Mutex;
 use peers::PeerHealth;
 use std::collections::{BTreeMap, BTreeSet};
@@ -183,6 +189,8 @@ pub struct Artifacts {
     // A leader has been known for at least one collection interval.
     has_stable_leader: AtomicBool,
     lease_ages: Mutex<collect::LeaseAges>,
+    lease_files: lease_files::LeaseFiles,
+    traffic: owners::Traffic,
     is_at_reserve: AtomicBool,
     // Where the next copies begin, so that they spread.
     rotation: AtomicUsize,
@@ -221,6 +229,8 @@ impl Artifacts {
             cache,
             has_stable_leader,
             lease_ages: Mutex::default(),
+            lease_files: Default::default(),
+            traffic: Default::default(),
             is_at_reserve: AtomicBool::new(false),
             rotation,
             peers,
@@ -252,21 +262,54 @@ impl Artifacts {
     /// # Errors
     /// As [`KeepError`] tells.
     pub async fn put(&self, bytes: Bytes) -> Result<Digest, KeepError> {
+        self.put_owned(Vec::new(), bytes).await
+    }
+
+    /// As [`Artifacts::put`], for a file that a job is about to name.
+    ///
+    /// # Errors
+    /// As [`KeepError`] tells.
+    pub async fn put_for_job(&self, job: JobId, bytes: Bytes) -> Result<Digest, KeepError> {
+        let owner =
+            self.state().job(job).map(|it| FileOwner::of_job(it, Holder::Job(job, it.accepted)));
+        self.put_owned(Vec::from_iter(owner), bytes).await
+    }
+
+    async fn put_owned(&self, owners: Vec<FileOwner>, bytes: Bytes) -> Result<Digest, KeepError> {
         let digest = name_of(&bytes).await?;
-        self.store(digest, bytes).await?;
+        let transfer = self.begin_transfer(Transfer { digest, owners, uploader: None })?;
+        self.store(&transfer, bytes).await?;
         Ok(digest)
     }
 
-    /// Keeps bytes that another peer sent under a digest.
+    /// Stores a copy from another node, with the records of its owners. The copy of a new upload
+    /// names its `uploader`, and counts against that tenant's limit.
     ///
     /// # Errors
-    /// As [`KeepError`] tells; nothing is kept then.
-    pub async fn put_as(&self, expected: Digest, bytes: Bytes) -> Result<(), KeepError> {
+    /// As [`UploadError`] describes; nothing is stored then, and the sender tries another node.
+    pub async fn put_copy(
+        &self,
+        expected: Digest,
+        bytes: Bytes,
+        records: &[String],
+        uploader: Option<&str>,
+    ) -> Result<(), UploadError> {
+        let mut owners = Vec::from_iter(owners::decoded(records));
+        // An earlier release sends no records.
+        owners.extend(uploader.filter(|_| records.is_empty()).map(|it| self.uploaded_by(it)));
+        let transfer = Transfer { digest: expected, owners, uploader: None };
+        let transfer = self.begin_transfer(transfer).map_err(KeepError::from)?;
+
         let got = name_of(&bytes).await?;
         if got != expected {
-            return Err(KeepError::Digest { expected, got });
+            return Err(KeepError::Digest { expected, got }.into());
         }
-        Ok(self.store(expected, bytes).await?)
+
+        let _reservation = match uploader {
+            Some(tenant) => Some(self.reserve(tenant, expected, bytes.len() as u64, true).await?),
+            None => None,
+        };
+        Ok(self.store(&transfer, bytes).await.map_err(KeepError::from)?)
     }
 
     /// Keeps bytes here and on as many other peers as the settings ask for, before the deadline;
@@ -276,32 +319,54 @@ impl Artifacts {
     /// # Errors
     /// As [`Artifacts::put`], and only where no other peer took it either.
     pub async fn keep(&self, bytes: Bytes) -> Result<Kept, KeepError> {
-        self.keep_result(None, bytes).await
+        self.keep_output(None, bytes).await
     }
 
-    /// As [`Artifacts::keep`], for a job's result. The wait for copies counts towards the job's time
-    /// limit, so it ends after a tenth of that, or after `call` if that is longer.
+    /// As [`Artifacts::keep`], for a file that belongs to a lease, if one is given.
     ///
     /// # Errors
-    /// As [`Artifacts::keep`].
-    pub async fn keep_result(&self, job: Option<JobId>, bytes: Bytes) -> Result<Kept, KeepError> {
-        let ArtifactSettings { call, copy_deadline, .. } = self.settings;
-        let wait = match job.and_then(|job| Some(self.state().job(job)?.submit.max_runtime_s)) {
-            None | Some(0) => copy_deadline,
-            Some(limit_s) => {
-                (Duration::from_secs(limit_s.into()) / 10).max(call).min(copy_deadline)
-            }
-        };
-        self.keep_as(name_of(&bytes).await?, bytes, wait).await
+    /// As [`Artifacts::keep`], and if the job has been deleted.
+    pub async fn keep_output(
+        &self,
+        lease: Option<(JobId, FencingToken)>,
+        bytes: Bytes,
+    ) -> Result<Kept, KeepError> {
+        let digest = name_of(&bytes).await?;
+        let (mut owners, mut wait) = (Vec::new(), self.settings.copy_deadline);
+        if let Some((id, token)) = lease {
+            let state = self.state();
+            let job = state.job(id).ok_or_else(|| ShelfError::Medium {
+                what: format!("cannot store a file of job {id}"),
+                error: "it has been deleted".to_owned(),
+            })?;
+            owners.push(FileOwner::of_job(job, Holder::Lease(id, token)));
+            wait = self.copy_wait(job);
+        }
+
+        let transfer = self.begin_transfer(Transfer { digest, owners, uploader: None })?;
+        let kept_here = self.store(&transfer, bytes.clone()).await;
+        self.replicate(&transfer, bytes, kept_here, wait).await
     }
 
-    async fn keep_as(
+    /// The wait for copies counts towards a job's time limit, so it ends after a tenth of that, or
+    /// after `call` if that is longer.
+    fn copy_wait(&self, job: &Job) -> Duration {
+        let ArtifactSettings { call, copy_deadline, .. } = self.settings;
+        match job.submit.max_runtime_s {
+            0 => copy_deadline,
+            limit_s => (Duration::from_secs(limit_s.into()) / 10).max(call).min(copy_deadline),
+        }
+    }
+
+    /// Makes the copies of a new file. `kept_here` is the outcome of storing it on this node.
+    async fn replicate(
         &self,
-        digest: Digest,
+        transfer: &Transfer,
         bytes: Bytes,
+        kept_here: Result<(), ShelfError>,
         wait: Duration,
     ) -> Result<Kept, KeepError> {
-        let kept_here = self.store(digest, bytes.clone()).await;
+        let digest = transfer.digest;
         let mut status = self.parts.status.borrow().clone();
         let goal = self.goal(&status);
         let wanted = goal.copies;
@@ -324,7 +389,7 @@ impl Artifacts {
         }
 
         let deadline = self.parts.clock.sleep(wait);
-        self.copy(digest, &bytes, &status, &goal, &mut holders, deadline).await;
+        self.copy(transfer, &bytes, &status, &goal, &mut holders, deadline).await;
         if holders.len() < wanted {
             tracing::warn!(
                 node = %status.node, %digest, copies = holders.len(), wanted,
@@ -379,6 +444,11 @@ impl Artifacts {
 
     /// Deletes unused artifacts, enforces the size limit and replaces missing copies until `shutdown`.
     pub async fn run_collector(self: Arc<Self>, shutdown: CancellationToken) {
+        if FeatureBug::OwnersForgottenAtRestart.is_on() {
+            for file in self.old_images(Duration::ZERO).await.unwrap_or_default() {
+                let _ = self.set_owners(file, &[]).await;
+            }
+        }
         tokio::select! {
             biased;
             () = shutdown.cancelled() => {}
@@ -387,6 +457,7 @@ impl Artifacts {
             () = self.run_reports() => {}
             () = self.run_evictions() => {}
             () = self.watch_space() => {}
+            () = self.delete_abandoned_parts() => {}
         }
     }
 }

@@ -10,6 +10,7 @@ mod schedule;
 use super::copies::Goal;
 use super::inventory::{Care, Need, Owner, Scope};
 use super::models::blocking;
+use super::owners::{FileOwner, Holder, Transfer};
 use super::{Artifacts, FetchError};
 use atelier_ports::RaftStatus;
 use atelier_ports::blob_store::ShelfError;
@@ -86,11 +87,15 @@ impl Artifacts {
                 stored_here = Some(models.fetch([file].into()).await.map_err(|it| it.detail));
             }
         } else {
+            let owners = self.owners_for(need).await;
+            let transfer = Transfer { digest: need.digest, owners, uploader: None };
+            let transfer = self
+                .begin_transfer(transfer)
+                .map_err(|it| CopyError::NotTaken(format!(" ({it})")))?;
             let bytes = self.fetch(need.digest).await?;
-            self.copy(need.digest, &bytes, status, goal, holders, pending()).await;
+            self.copy(&transfer, &bytes, status, goal, holders, pending()).await;
             if is_own_turn(holders) {
-                stored_here =
-                    Some(self.store(need.digest, bytes).await.map_err(|it| it.to_string()));
+                stored_here = Some(self.store(&transfer, bytes).await.map_err(|it| it.to_string()));
             }
         }
         match stored_here {
@@ -100,6 +105,16 @@ impl Artifacts {
         }
         let detail = failure.map(|failure| format!(" ({failure})")).unwrap_or_default();
         if goal.is_met(holders) { Ok(()) } else { Err(CopyError::NotTaken(detail)) }
+    }
+
+    /// Returns a blob's recorded owners, and the job that needs it. So the copy of an earlier
+    /// release's file has an owner too.
+    async fn owners_for(&self, need: &Need) -> Vec<FileOwner> {
+        let mut owners = self.owners_here(need.digest).await.unwrap_or_default();
+        let state = self.state();
+        let job = need.owner.job().and_then(|job| state.job(job));
+        owners.extend(job.map(|job| FileOwner::of_job(job, Holder::Job(job.id(), job.accepted))));
+        owners
     }
 
     /// Lists the blobs that this node must repair, with their holders, and recounts the images that

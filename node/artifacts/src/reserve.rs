@@ -2,12 +2,12 @@
 //!
 //! A node whose log cannot be written loses its vote, which is worse than one copy fewer.
 
+use super::owners::Transfer;
 use super::{Artifacts, CacheUsage};
 use atelier_ports::blob_store::ShelfError;
-use atelier_state::job::Digest;
 use atelier_state::mutants::FeatureBug;
 use atelier_state::space::{SCARCE_BYTES, Space};
-use atelier_state::{NodeId, State};
+use atelier_state::{NodeId, State, features};
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -31,16 +31,20 @@ impl Artifacts {
         self.is_at_reserve.load(Ordering::Relaxed) && !self.stores_none()
     }
 
-    /// Measures the space for further results. A witness reports none.
+    /// Measures the space for further results, including what is reserved. A witness reports none.
     pub async fn space(&self) -> Space {
         if self.stores_none() {
             return Space::default();
         }
 
-        let free_bytes = self.spare_bytes().await.map(|spare| spare.saturating_sub(IMAGE_BYTES));
-        let store = self.usage();
+        let spare = self.spare_bytes().await;
+        let (state, store) = (self.state(), self.usage());
+        let in_use = self.lease_files.reserved_bytes(&state);
+        let free_bytes = spare.map(|spare| (spare + in_use).saturating_sub(IMAGE_BYTES));
+
+        let unreserved = |free_bytes: &u64| free_bytes.saturating_sub(state.all_reserved_bytes());
         Space::new(
-            free_bytes.filter(|free_bytes| is_scarce(*free_bytes, store)),
+            free_bytes.filter(|free_bytes| is_scarce(unreserved(free_bytes), store)),
             store.filter(|store| store.is_full).map(|store| store.bytes_max),
         )
     }
@@ -51,19 +55,33 @@ impl Artifacts {
     }
 
     /// Stores an artifact on this node, unless it stores none or lacks the space.
-    pub(crate) async fn store(&self, digest: Digest, bytes: Bytes) -> Result<(), ShelfError> {
-        let shelf = &self.parts.shelf;
+    pub(crate) async fn store(&self, transfer: &Transfer, bytes: Bytes) -> Result<(), ShelfError> {
         let error = if self.stores_none() {
             "it is a witness, and no other node has taken the image"
         } else if self.spare_bytes().await.is_some_and(|spare| spare < bytes.len() as u64)
-            && shelf.length(digest).await?.is_none()
+            && self.parts.shelf.length(transfer.digest).await?.is_none()
         {
             "the rest of its disk is reserved for the log"
         } else {
-            return shelf.put(digest, bytes).await;
+            return self.write(transfer, bytes).await;
         };
+        Err(self.not_stored(error))
+    }
+
+    pub(crate) fn not_stored(&self, reason: &str) -> ShelfError {
         let what = format!("node {} cannot store an image", self.parts.status.borrow().node);
-        Err(ShelfError::Medium { what, error: error.to_owned() })
+        ShelfError::Medium { what, error: reason.to_owned() }
+    }
+
+    /// Whether another member has more than so many bytes free, and its store is not full.
+    pub fn has_space_elsewhere(&self, bytes: u64) -> bool {
+        let (state, own) = (self.state(), self.parts.status.borrow().node);
+        let has_space = |space: Space| {
+            space.full_store_bytes.is_none() && space.free_bytes.is_none_or(|free| free > bytes)
+        };
+        // Below this level, no member reports its space.
+        state.features() >= features::RESILIENCE
+            && state.spaces().any(|(node, space)| node != own && has_space(space))
     }
 
     /// Keeps [`Artifacts::is_at_reserve`] up to date. Never returns.

@@ -6,13 +6,13 @@
 //! costs its tenant nothing. An upload with a name counts as long as one without; from then on it has
 //! the limit of named files.
 //!
-//! The count is in memory. After a restart it is rebuilt from the jobs. Uploads that no job names
-//! yet then belong to nobody, but they reduce the free space until they are collected.
+//! The count is in memory. After a restart it is rebuilt from the jobs and the files' owners.
 
 mod ledger;
 #[cfg(test)]
 mod tests;
 
+use super::owners::{FileOwner, Holder, Transfer};
 use super::{Artifacts, KeepError, Kept, name_of};
 use atelier_engine::text_to_image::pictures_of;
 use atelier_ports::blob_store::ShelfError;
@@ -20,7 +20,7 @@ use atelier_ports::tasks;
 use atelier_state::job::Digest;
 use atelier_state::{Phase, State, features};
 use bytes::Bytes;
-use ledger::{Ledger, Space};
+use ledger::{Ledger, Space, Upload};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -101,26 +101,23 @@ pub(crate) struct Uploads {
 }
 
 /// Keeps an upload counted while it is being stored.
-struct Reservation<'a>(&'a Uploads, Digest);
+pub(crate) struct Reservation<'a>(&'a Uploads, Upload);
 
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        self.0.ledger.lock().release(self.1);
+        self.0.ledger.lock().release(&self.1);
     }
 }
 
 impl Uploads {
     /// Notes another node's reply to the copy of an upload, if that is a refusal at the limit.
-    pub(crate) fn note_refusal(&self, digest: Digest, status: &Status) {
+    pub(crate) fn note_refusal(&self, transfer: &Transfer, status: &Status) {
         let figure = |name: &str| status.metadata().get(name)?.to_str().ok()?.parse().ok();
-        if let [Some(used), Some(limit)] = UPLOAD_REFUSED.map(figure) {
-            self.ledger.lock().swap_refusal(digest, Some((used, limit)));
+        if let [Some(used), Some(limit)] = UPLOAD_REFUSED.map(figure)
+            && let Some(tenant) = transfer.uploader.clone()
+        {
+            self.ledger.lock().swap_refusal(&(transfer.digest, tenant), Some((used, limit)));
         }
-    }
-
-    /// Returns the tenant of an upload that is being stored.
-    pub(crate) fn arriving_for(&self, digest: Digest) -> Option<Arc<str>> {
-        self.ledger.lock().arriving_for(digest)
     }
 }
 
@@ -128,49 +125,79 @@ impl Artifacts {
     /// As [`Artifacts::keep`], within the limit of a tenant's uploads.
     ///
     /// # Errors
-    /// As [`UploadError`] describes. An image that this node already has is never over the limit.
+    /// As [`UploadError`] describes. An image that the tenant already has here is never over the limit.
     pub async fn keep_upload(&self, tenant: &str, bytes: Bytes) -> Result<Kept, UploadError> {
-        let digest = name_of(&bytes).await?;
-        let _reservation = self.reserve(tenant, digest, bytes.len() as u64, false).await?;
-        let kept = self.keep_as(digest, bytes, self.settings.copy_deadline.min(COPY_WAIT)).await;
-        // A node that stores no images learns of the limit only from the others.
-        let refused = self.uploads.ledger.lock().swap_refusal(digest, None);
+        self.keep_fitted(tenant, None, bytes).await
+    }
+
+    /// As [`Artifacts::keep_upload`], for an image that may have been fitted from an `original`. The
+    /// erasure of its job then finds that too.
+    ///
+    /// # Errors
+    /// As [`Artifacts::keep_upload`].
+    pub async fn keep_fitted(
+        &self,
+        tenant: &str,
+        original: Option<Digest>,
+        bytes: Bytes,
+    ) -> Result<Kept, UploadError> {
+        let (digest, length) = (name_of(&bytes).await?, bytes.len() as u64);
+        let upload: Upload = (digest, tenant.into());
+        let fitted = original.filter(|original| *original != digest).map(Holder::FittedFrom);
+        let fitted = fitted.map(|holder| FileOwner { tenant: tenant.into(), holder });
+        let owners = Vec::from_iter(fitted.into_iter().chain([self.uploaded_by(tenant)]));
+        let transfer = Transfer { digest, owners, uploader: Some(tenant.into()) };
+        let transfer = self.begin_transfer(transfer).map_err(KeepError::from)?;
+
+        let (_reservation, refusal) = match self.reserve(tenant, digest, length, false).await {
+            Ok(reservation) => (reservation, None),
+            Err(refusal) if self.may_pass_on(&refusal, length).await => {
+                self.uploads.ledger.lock().reserve(&upload, length, false);
+                (Reservation(&self.uploads, upload.clone()), Some(refusal))
+            }
+            Err(refusal) => return Err(refusal),
+        };
+        let kept_here = match &refusal {
+            None => self.store(&transfer, bytes.clone()).await,
+            Some(refusal) => Err(self.not_stored(&refusal.to_string())),
+        };
+
+        let wait = self.settings.copy_deadline.min(COPY_WAIT);
+        let kept = self.replicate(&transfer, bytes, kept_here, wait).await;
+        // A node that does not store it learns of the limit only from the others.
+        let refused = self.uploads.ledger.lock().swap_refusal(&upload, None);
         kept.map_err(|error| match refused {
             Some((used, limit)) => UploadError::TenantFull { used, limit },
-            None => error.into(),
+            None => refusal.unwrap_or(error.into()),
         })
     }
 
-    /// As [`Artifacts::put_as`], for the copy of an upload that another node has accepted.
+    /// Whether only this node's space has refused an upload, so that the others should decide.
+    async fn may_pass_on(&self, refusal: &UploadError, bytes: u64) -> bool {
+        let own = self.space().await;
+        let is_full = *refusal == UploadError::NoSpace || own.full_store_bytes.is_some();
+        match own.free_bytes {
+            _ if is_full => self.has_space_elsewhere(bytes),
+            Some(free_bytes) => self.has_space_elsewhere(2 * free_bytes + bytes),
+            None => false,
+        }
+    }
+
+    /// As [`Artifacts::put`], for an upload whose other copies are young enough.
     ///
     /// # Errors
-    /// As [`UploadError`] describes; the sender then tries another node.
-    pub async fn put_upload_as(
-        &self,
-        tenant: &str,
-        expected: Digest,
-        bytes: Bytes,
-    ) -> Result<(), UploadError> {
-        let _reservation = self.reserve(tenant, expected, bytes.len() as u64, true).await?;
-        Ok(self.put_as(expected, bytes).await?)
+    /// As [`KeepError`] tells.
+    pub async fn renew_upload(&self, tenant: &str, bytes: Bytes) -> Result<Digest, KeepError> {
+        self.put_owned(vec![self.uploaded_by(tenant)], bytes).await
+    }
+
+    pub(crate) fn uploaded_by(&self, tenant: &str) -> FileOwner {
+        FileOwner { tenant: tenant.into(), holder: Holder::Upload(self.view.get().applied) }
     }
 
     /// Returns the size that a tenant's named files may have: half of the most that its uploads can.
     pub async fn named_bytes_max(&self, tenant: &str) -> u64 {
         self.upload_space(tenant).await.tenant_bytes_max() / 2
-    }
-
-    /// Lists the uploads on this node that count against a tenant, and have at least this age.
-    ///
-    /// # Errors
-    /// When the local store fails.
-    pub async fn uploads_of(
-        &self,
-        tenant: &str,
-        age_min: Duration,
-    ) -> Result<BTreeSet<Digest>, ShelfError> {
-        let counted = self.uploads.ledger.lock().digests_of(tenant);
-        Ok(&counted & &self.old_images(age_min).await?)
     }
 
     /// Returns the figures of this node's uploads without reading the disk.
@@ -179,7 +206,7 @@ impl Artifacts {
         UploadUsage { bytes: self.uploads.ledger.lock().total(), refused }
     }
 
-    async fn reserve(
+    pub(crate) async fn reserve(
         &self,
         tenant: &str,
         digest: Digest,
@@ -187,13 +214,17 @@ impl Artifacts {
         is_copy: bool,
     ) -> Result<Reservation<'_>, UploadError> {
         let is_new = !matches!(self.parts.shelf.length(digest).await, Ok(Some(_)));
+        let owners = self.owners_here(digest).await.unwrap_or_default();
+        let is_foreign = !owners.is_empty() && owners.iter().all(|it| *it.tenant != *tenant);
+
+        let upload: Upload = (digest, tenant.into());
         let attempt = |space: Space| {
             let mut ledger = self.uploads.ledger.lock();
-            if is_new {
-                ledger.check(tenant, digest, bytes, space, is_copy)?;
+            if is_new || is_foreign {
+                ledger.check(&upload, bytes, space, is_copy)?;
             }
-            ledger.reserve(tenant, digest, bytes, is_new);
-            Ok(Reservation(&self.uploads, digest))
+            ledger.reserve(&upload, bytes, is_new);
+            Ok(Reservation(&self.uploads, upload.clone()))
         };
         if self.uploads.next_recount.try_lock().is_ok_and(|next| next.is_none()) {
             self.recount_uploads().await;
@@ -240,14 +271,14 @@ impl Artifacts {
         if next.is_some_and(|next| begun < next) {
             return;
         }
-        if let Err(error) = self.recount().await {
+        if let Err(error) = self.recount(next.is_none()).await {
             tracing::warn!(%error, "cannot recount the uploads");
         }
         let now = self.parts.clock.now();
         *next = Some(now + RECOUNT_PAUSE_MIN.max(now.saturating_sub(begun) * RECOUNT_PAUSE_FACTOR));
     }
 
-    async fn recount(&self) -> Result<(), ShelfError> {
+    async fn recount(&self, is_first: bool) -> Result<(), ShelfError> {
         // Read before the listing, so that an upload which is stored meanwhile stays counted.
         let settled = self.uploads.ledger.lock().settled();
         let stored = self.parts.shelf.list().await?;
@@ -267,19 +298,27 @@ impl Artifacts {
             let evictable: u64 =
                 archived.filter_map(|it| state.artifact_holders(it)).map(|it| it.bytes).sum();
             let is_free = |it: &Digest| !stored.contains(it) || owners.get(it) == Some(&None);
-            let freed: Vec<_> = settled.into_iter().filter(|(it, _)| is_free(it)).collect();
-            (freed, owners, evictable)
+            let freed: Vec<_> = settled.into_iter().filter(|((it, _), _)| is_free(it)).collect();
+            let is_unnamed =
+                |it: &Digest| !owners.contains_key(it) && state.artifact_holders(it).is_none();
+            let unnamed =
+                Vec::from_iter(stored.iter().copied().filter(|it| is_first && is_unnamed(it)));
+            (freed, owners, unnamed, evictable)
         };
-        let (freed, owners, evictable) =
+        let (freed, mut owners, unnamed, evictable) =
             tasks::blocking(walk).await.expect("a walk does not panic");
         self.uploads.evictable.store(evictable, Ordering::Relaxed);
         self.uploads.ledger.lock().remove(&freed);
+        for digest in unnamed {
+            let uploader = self.owners_here(digest).await?.into_iter().find(FileOwner::is_upload);
+            owners.insert(digest, uploader.map(|owner| owner.tenant));
+        }
         for (digest, tenant) in owners {
             tokio::task::coop::consume_budget().await;
             let Some(tenant) = tenant else { continue };
             let is_counted = self.uploads.ledger.lock().has(digest);
             if !is_counted && let Some(bytes) = self.parts.shelf.length(digest).await? {
-                self.uploads.ledger.lock().count(&tenant, digest, bytes);
+                self.uploads.ledger.lock().count(&(digest, tenant), bytes);
             }
         }
         Ok(())

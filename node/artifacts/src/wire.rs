@@ -1,6 +1,7 @@
 //! Transfers artifacts between nodes as a stream of chunks, which the receiver hashes.
 
 use super::checkpoints::CheckpointError;
+use super::owners::{FileOwner, Transfer};
 use super::peers::Candidate;
 use super::stall::{Probe, STALL_MAX, time_at_floor};
 use super::{ARTIFACT_BYTES_MAX, Artifacts, digest_of};
@@ -52,13 +53,13 @@ impl Artifacts {
     pub(super) async fn send(
         &self,
         to: &Candidate,
-        digest: Digest,
+        transfer: &Transfer,
         bytes: &Bytes,
     ) -> Result<(), CallError> {
         let clock = &self.parts.clock;
         let deadline = clock.now() + self.settings.copy_deadline;
         loop {
-            match self.send_once(to, digest, bytes).await {
+            match self.send_once(to, transfer, bytes).await {
                 Err(CallError::Status(status))
                     if status.code() == Code::ResourceExhausted && clock.now() < deadline => {}
                 sent => return sent,
@@ -70,19 +71,21 @@ impl Artifacts {
     async fn send_once(
         &self,
         to: &Candidate,
-        digest: Digest,
+        transfer: &Transfer,
         bytes: &Bytes,
     ) -> Result<(), CallError> {
         let mut peer = self.parts.lines.peer(&to.address, Purpose::Artifact)?;
-        let cluster = self.settings.cluster.clone();
-        let mut name = Some((cluster, Bytes::copy_from_slice(&digest.0)));
-        let chunks = chunks_of(bytes.clone()).map(move |data| {
-            // The first chunk says whose bytes these are.
-            let (cluster, digest) = name.take().unwrap_or_default();
-            PutArtifactChunk { digest, data, cluster }
-        });
+        let digest = transfer.digest;
+        let mut first = PutArtifactChunk {
+            digest: Bytes::copy_from_slice(&digest.0),
+            data: Bytes::new(),
+            cluster: self.settings.cluster.clone(),
+            owners: transfer.owners.iter().map(FileOwner::encode).collect(),
+        };
+        let chunks = chunks_of(bytes.clone())
+            .map(move |data| PutArtifactChunk { data, ..std::mem::take(&mut first) });
         let mut request = tonic::Request::new(stream::iter(chunks));
-        if let Some(tenant) = self.uploads.arriving_for(digest) {
+        if let Some(tenant) = &transfer.uploader {
             let tenant = tonic::metadata::BinaryMetadataValue::from_bytes(tenant.as_bytes());
             request.metadata_mut().insert_bin(crate::UPLOAD_TENANT, tenant);
         }
@@ -94,7 +97,7 @@ impl Artifacts {
         let reply = Box::pin(self.parts.clock.timeout(within, peer.put_artifact(request)));
         let reply = self.probe(to, digest).during(reply).await.ok_or(CallError::Unresponsive)?;
         if let Err(status) = reply.ok_or(CallError::Late(within))? {
-            self.uploads.note_refusal(digest, &status);
+            self.uploads.note_refusal(transfer, &status);
             return Err(Box::new(status).into());
         }
         Ok(())

@@ -5,6 +5,7 @@
 
 use crate::BackupSettings;
 use atelier_ports::blobs::BlobStore;
+use atelier_state::cluster::StorageReport;
 use atelier_state::{NodeId, State};
 
 pub(crate) fn check_location(
@@ -22,6 +23,28 @@ pub(crate) fn check_encryption(
 ) -> Result<(), String> {
     let other = state.cluster().other_encryption(node, &settings.recipients.fingerprint());
     refuse("backup.recipients", other)
+}
+
+/// Refuses the first backup in a storage if it would be unencrypted, only a default asks for it,
+/// and another node keeps backups out of that storage.
+pub(crate) fn check_first_backup(
+    state: &State,
+    node: NodeId,
+    settings: &BackupSettings,
+) -> Result<(), String> {
+    if settings.storage.is_some() || !settings.recipients.keys().is_empty() {
+        return Ok(());
+    }
+
+    let objects = |(other, report): &(&NodeId, &StorageReport)| {
+        let is_witness = state.node(**other).is_some_and(|it| it.witness);
+        **other != node && report.encryption.is_none() && !is_witness
+    };
+    let Some((other, _)) = state.cluster().storage.iter().find(objects) else { return Ok(()) };
+    Err(format!(
+        "this node writes no unencrypted backup to storage.url, because node {other} keeps backups \
+         out of it; give this node the same [backup] section, or set backup.storage = true"
+    ))
 }
 
 fn refuse(key: &str, other: Option<NodeId>) -> Result<(), String> {

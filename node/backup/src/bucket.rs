@@ -227,6 +227,10 @@ impl BucketBackups {
                 .and_then(|()| {
                     agreement::check_encryption(pin.state(), self.node(), &self.settings)
                 })
+                .and_then(|()| match catalog.newest() {
+                    Some(_) => Ok(()),
+                    None => agreement::check_first_backup(pin.state(), self.node(), &self.settings),
+                })
                 .and_then(|()| check_current(pin.state(), newest_index))
                 .map_err(BucketError::Settings)?;
             let plan = schedule::plan(catalog, &self.settings, clock.wall_ms(), full);

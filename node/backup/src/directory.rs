@@ -11,6 +11,7 @@ use super::{RestoreError, blocking};
 use atelier_artifacts::DirectoryShelf;
 use atelier_blobs::DirectoryBlobs;
 use atelier_files::atomic::UNFINISHED;
+use atelier_files::group;
 use atelier_ports::backups::{Standing, StoredBackup};
 use atelier_ports::blob_store::Shelf;
 use atelier_ports::lineage::{base_of, generation_of};
@@ -122,6 +123,17 @@ fn claim(of_node: &Path, owner: Owner) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         Err(error) => Err(error),
     }
+}
+
+/// Creates a node's folder in a directory that nodes with other user ids may share. Blocks.
+pub(super) fn create_below(shared: &Path, of_node: &Path) -> io::Result<()> {
+    let permissions = shared.metadata()?;
+    let folders = Vec::from_iter(of_node.ancestors().take_while(|folder| *folder != shared));
+    for folder in folders.into_iter().rev() {
+        group::create_folder(&permissions, folder)
+            .map_err(|error| group::explain(folder, error))?;
+    }
+    Ok(())
 }
 
 /// Lists a node's backups, oldest first, without disturbing one that is being written. Blocks.

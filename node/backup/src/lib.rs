@@ -21,6 +21,7 @@ pub mod archive;
 mod bucket;
 mod directory;
 mod file;
+mod folder_record;
 mod legacy;
 mod owner;
 mod restore;
@@ -139,6 +140,7 @@ pub struct Backups {
     notices: watch::Sender<Notices>,
     models: Option<Arc<Models>>,
     mount: Mount,
+    data: Option<PathBuf>,
 }
 
 /// Somebody who waits for a backup.
@@ -163,6 +165,7 @@ impl Backups {
             notices,
             models: None,
             mount,
+            data: None,
         }
     }
 
@@ -170,6 +173,12 @@ impl Backups {
     #[must_use]
     pub fn with_models(self, models: Option<Arc<Models>>) -> Backups {
         Backups { models, ..self }
+    }
+
+    /// Records in a data directory where the backups are, so that an unmounted directory gets none.
+    #[must_use]
+    pub fn with_data_directory(self, data: Option<PathBuf>) -> Backups {
+        Backups { data, ..self }
     }
 
     fn since(&self, standing: &Standing) -> Duration {
@@ -190,6 +199,7 @@ impl Backups {
     async fn make_all(&self, mut asked: mpsc::Receiver<Ask>) -> Infallible {
         // What an earlier process has made.
         self.note(self.read_own(Standing::default(), directory::newest).await);
+        self.record_folder().await;
         self.look_for_other_clusters().await;
         let mut pause = SETTLE;
         loop {
@@ -249,14 +259,33 @@ impl Backups {
         (self.parts.told)(standing.newest_ms);
     }
 
-    /// Returns this node's folder, if `backup.directory` exists and responds.
+    /// Returns this node's folder, if `backup.directory` is mounted and responds.
     async fn folder(&self) -> io::Result<PathBuf> {
         let (above, mount) = (self.settings.directory.clone(), self.mount.clone());
         if !blocking(move || mount.run(&above, RESPONSE_MAX, |above| Ok(above.is_dir()))).await? {
             let why = "there is no such directory; create it, or mount its storage";
             return Err(io::Error::new(io::ErrorKind::NotFound, why));
         }
-        Ok(directory::of_node(self.directory(), &self.cluster, self.parts.status.borrow().node))
+
+        if let Some(data) = self.data.clone() {
+            let folder = self.folder_path();
+            blocking(move || folder_record::check(&data, &folder)).await?;
+        }
+        Ok(self.folder_path())
+    }
+
+    fn folder_path(&self) -> PathBuf {
+        directory::of_node(self.directory(), &self.cluster, self.parts.status.borrow().node)
+    }
+
+    /// Records this node's folder, if it has a backup.
+    async fn record_folder(&self) {
+        let has_backup = self.standing.lock().newest_ms > 0;
+        let Some(data) = self.data.clone().filter(|_| has_backup) else { return };
+        let folder = self.folder_path();
+        if let Err(error) = blocking(move || folder_record::write(&data, &folder)).await {
+            tracing::warn!(%error, "cannot record the folder of the backups");
+        }
     }
 
     /// Reads this cluster's backups; returns `none` while it has no id.
@@ -292,7 +321,9 @@ impl Backups {
         let owner = Owner::wait(&self.view, &*self.parts.clock).await.map_err(io::Error::other)?;
         let pin = self.parts.artifacts.pin().await;
         let (state, pictures) = (pin.state().clone(), pin.images().clone());
+        let shared = self.directory().to_owned();
         let open = move || {
+            directory::create_below(&shared, &folder)?;
             let place = Place::open(&folder, Owner::of(&state).unwrap_or(owner))?;
             owner::check_current(&state, place.newest_index()?).map_err(io::Error::other)?;
             Ok((place, state))
@@ -314,6 +345,7 @@ impl Backups {
         let file = path.display().to_string();
         tracing::info!(file, index = log_index, bytes, missing, "backup complete");
         self.note(Ok(Standing { newest_ms: made_ms, missing, missing_model_files, failed: None }));
+        self.record_folder().await;
         let failed = place.clean(self.settings.keep).await.err().map(|it| it.to_string());
         if let Some(error) = &failed {
             tracing::warn!(error, "cannot remove old backups or their images");

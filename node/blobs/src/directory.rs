@@ -2,13 +2,12 @@
 
 use crate::names::{Failure, PARTIAL, check_directory, check_name, join};
 use crate::{TIMEOUT, transfer_time};
-use atelier_files::atomic;
+use atelier_files::{atomic, group};
 use atelier_ports::blobs::{BLOB_PIECE_BYTES, BlobError, BlobFault, BlobStore, Listed};
 use atelier_ports::mount::Mount;
 use atelier_ports::tasks;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use rustix::fs::{Access, access};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
@@ -23,7 +22,10 @@ const PARTIAL_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// How often a put creates its folders, which concurrent deletes remove while they are empty.
 const RENAME_ATTEMPTS_MAX: u32 = 16;
 
-/// A store in a directory, which several nodes may share.
+/// The types of network file systems, as `statfs(2)` has them: NFS, SMB2, CIFS, FUSE and CephFS.
+const NETWORK_FILE_SYSTEMS: [u32; 5] = [0x6969, 0xFE53_4D42, 0xFF53_4D42, 0x6573_5546, 0x00C3_6400];
+
+/// A store in a directory, which several nodes may share, also through its group.
 ///
 /// The directory is never created, so nothing is written while its file system is unmounted.
 /// A name cannot be both an object and the folder of another.
@@ -58,7 +60,7 @@ impl DirectoryBlobs {
             mount.run(&root, TIMEOUT, |root| Ok(root.exists())).map_err(failure)?;
             check_root(&root, &was_mount_point)?;
 
-            let result = work(&root, &owned);
+            let result = work(&root, &owned).map_err(|it| group::explain(&root.join(&owned), it));
             // If the root has gone meanwhile, an object would only seem to be missing.
             check_root(&root, &was_mount_point)?;
             result.map_err(failure)
@@ -105,6 +107,14 @@ impl BlobStore for DirectoryBlobs {
         self.call(directory, check_directory, folders)
     }
 
+    fn may_be_unmounted(&self) -> BoxFuture<'_, bool> {
+        let is_mounted = self.call("", check_directory, |root, _| {
+            let kind = rustix::fs::statfs(root)?.f_type as u32;
+            Ok(NETWORK_FILE_SYSTEMS.contains(&kind) || is_mount_point(root)?)
+        });
+        Box::pin(async move { is_mounted.await != Ok(true) })
+    }
+
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
         self.call(name, check_name, delete)
     }
@@ -116,35 +126,33 @@ impl BlobStore for DirectoryBlobs {
 
 /// Fails if the root is missing, or is the directory that an unmounted file system has left.
 fn check_root(root: &Path, was_mount_point: &AtomicBool) -> Result<(), Failure> {
-    let device = match fs::metadata(root) {
-        Ok(found) if found.is_dir() => found.dev(),
+    match fs::metadata(root) {
+        Ok(found) if found.is_dir() => {}
         Ok(_) => return Err((BlobFault::Missing, "not a directory".to_owned())),
         Err(error) if is_absent(&error) => return Err((BlobFault::Missing, error.to_string())),
         Err(error) => return Err(failure(error)),
-    };
+    }
 
-    let is_mount_point = device != fs::metadata(root.join("..")).map_err(failure)?.dev();
-    if is_mount_point {
+    if is_mount_point(root).map_err(failure)? {
         was_mount_point.store(true, Ordering::Relaxed);
     } else if was_mount_point.load(Ordering::Relaxed) {
         return Err((BlobFault::Missing, "it was unmounted; mount it again".to_owned()));
     }
-
-    // The only sign for a process that has never seen the file system mounted.
-    let is_read_only = access(root, Access::WRITE_OK).is_err();
-    if is_read_only && fs::read_dir(root).map_err(failure)?.next().is_none() {
-        let detail = "the directory is empty and not writable; mount it, or change its owner";
-        return Err((BlobFault::Denied, detail.to_owned()));
-    }
     Ok(())
+}
+
+fn is_mount_point(directory: &Path) -> io::Result<bool> {
+    Ok(fs::metadata(directory)?.dev() != fs::metadata(directory.join(".."))?.dev())
 }
 
 fn put(root: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let partial = root.join(PARTIAL);
-    create_folder(&partial)?;
+    let shared = fs::metadata(root)?;
+    group::create_folder(&shared, &partial)?;
     remove_abandoned(&partial)?;
 
     let mut file = atomic::stage(&partial, bytes, 0o660)?;
+    group::share(&shared, file.path());
     // Before the folders are created, so that a delete has little time to remove them again.
     file.as_file().sync_all()?;
 
@@ -153,7 +161,7 @@ fn put(root: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     while let Err(error) = folders
         .iter()
         .rev()
-        .try_for_each(|folder| create_folder(folder))
+        .try_for_each(|folder| group::create_folder(&shared, folder))
         .and_then(|()| fs::rename(file.path(), root.join(name)))
     {
         if error.kind() != ErrorKind::NotFound || attempts == RENAME_ATTEMPTS_MAX {
@@ -251,13 +259,6 @@ fn folders(root: &Path, directory: &str) -> io::Result<Vec<String>> {
 /// Returns the folders between an object and the root, innermost first.
 fn folders_of(root: &Path, name: &str) -> Vec<PathBuf> {
     name.rmatch_indices('/').map(|(end, _)| root.join(&name[..end])).collect()
-}
-
-fn create_folder(path: &Path) -> io::Result<()> {
-    match fs::create_dir(path) {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-        result => result,
-    }
 }
 
 fn sync_folders(root: &Path, folders: &[PathBuf]) -> io::Result<()> {

@@ -235,6 +235,17 @@ impl BlobStore for S3Blobs {
         )
     }
 
+    fn has_versions(&self) -> BoxFuture<'_, bool> {
+        // This needs a permission of its own. Without it, only a write shows versions.
+        let asked = self.call("", check_directory, |_, _, timeout| {
+            let signed = self.signed.clone();
+            async move { within(timeout, signed.has_versioning()).await? }
+        });
+        Box::pin(
+            async move { self.is_versioned.load(Ordering::Relaxed) || asked.await == Ok(true) },
+        )
+    }
+
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
         self.call(name, check_name, |client, path, timeout| async move {
             match within(timeout, client.delete(&path)).await? {

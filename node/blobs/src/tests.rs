@@ -166,22 +166,17 @@ fn an_unmounted_mount_point_is_not_an_empty_store() {
 }
 
 #[test]
-fn a_read_only_directory_is_a_store_unless_it_is_empty() {
-    with_own_mounts("tests::a_read_only_directory_is_a_store_unless_it_is_empty", || {
+fn only_a_mounted_directory_is_surely_no_bare_mount_point() {
+    with_own_mounts("tests::only_a_mounted_directory_is_surely_no_bare_mount_point", || {
         let parent = tempfile::tempdir().expect("a temporary directory");
         let disk = Disk::mounted(parent.path().join("image"), parent.path().join("mnt"), 16 << 20);
-        let [empty, filled] = ["empty", "filled"].map(|name| disk.place.join(name));
-        fs::create_dir(&empty).and_then(|()| fs::create_dir(&filled)).expect("created");
-        fs::write(filled.join("kept"), "x").expect("written");
-
-        // Permissions do not stop root.
-        let mut remount = std::process::Command::new("mount");
-        remount.args(["-o", "remount,ro"]).arg(&disk.place);
-        assert!(remount.status().expect("mount runs").success());
-
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-        runtime.block_on(check_fails(&DirectoryBlobs::new(empty), BlobFault::Denied));
-        assert_eq!(runtime.block_on(names(&DirectoryBlobs::new(filled), "")), ["kept"]);
+        let may_be_unmounted =
+            || runtime.block_on(DirectoryBlobs::new(&disk.place).may_be_unmounted());
+
+        assert!(!may_be_unmounted());
+        disk.unmount();
+        assert!(may_be_unmounted());
     });
 }
 

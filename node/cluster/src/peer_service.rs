@@ -122,6 +122,7 @@ pub struct PeerService {
     arrivals: Semaphore,
     departures: Arc<Semaphore>,
     shared_config: BTreeMap<String, String>,
+    storage_config: BTreeMap<String, String>,
     http_origin: String,
     engine: Option<Arc<dyn Engine>>,
 }
@@ -135,6 +136,7 @@ impl PeerService {
             arrivals: Semaphore::new(ARRIVALS_MAX),
             departures: Arc::new(Semaphore::new(DEPARTURES_MAX)),
             shared_config: BTreeMap::new(),
+            storage_config: BTreeMap::new(),
             http_origin: String::new(),
             engine: None,
         }
@@ -144,6 +146,12 @@ impl PeerService {
     #[must_use]
     pub fn with_shared_config(self, shared_config: BTreeMap<String, String>) -> PeerService {
         PeerService { shared_config, ..self }
+    }
+
+    /// Sets the keys of `[storage]` and `[backup]`, which the bundle of a new node carries.
+    #[must_use]
+    pub fn with_storage_config(self, storage_config: BTreeMap<String, String>) -> PeerService {
+        PeerService { storage_config, ..self }
     }
 
     /// Sets the origin at which `Greet` says that browsers reach this node.
@@ -217,8 +225,8 @@ impl PeerService {
     async fn collect_chunks(
         &self,
         mut chunks: Streaming<PutArtifactChunk>,
-    ) -> Result<(Digest, Bytes), Status> {
-        let mut digest = None;
+    ) -> Result<(Digest, Bytes, Vec<String>), Status> {
+        let (mut digest, mut owners) = (None, Vec::new());
         let mut bytes = BytesMut::new();
         let clock = &self.parts.clock;
         let begun = clock.now();
@@ -232,6 +240,7 @@ impl PeerService {
             if digest.is_none() {
                 self.check_cluster(&chunk.cluster)?;
                 digest = Some(read_digest(&chunk.digest)?);
+                owners = chunk.owners;
             }
             if bytes.len() + chunk.data.len() > ARTIFACT_BYTES_MAX {
                 return Err(Status::invalid_argument(format!(
@@ -241,7 +250,7 @@ impl PeerService {
             bytes.extend_from_slice(&chunk.data);
         }
         let digest = digest.ok_or_else(|| Status::invalid_argument("no chunk came"))?;
-        Ok((digest, bytes.freeze()))
+        Ok((digest, bytes.freeze(), owners))
     }
 }
 
@@ -315,13 +324,8 @@ impl Peer for PeerService {
         };
         let tenant = request.metadata().get_bin(UPLOAD_TENANT).and_then(|it| it.to_bytes().ok());
         let tenant = tenant.map(|it| String::from_utf8_lossy(&it).into_owned());
-        let (digest, bytes) = self.collect_chunks(request.into_inner()).await?;
-        let store = async {
-            match tenant {
-                Some(tenant) => self.parts.artifacts.put_upload_as(&tenant, digest, bytes).await,
-                None => self.parts.artifacts.put_as(digest, bytes).await.map_err(UploadError::Keep),
-            }
-        };
+        let (digest, bytes, owners) = self.collect_chunks(request.into_inner()).await?;
+        let store = self.parts.artifacts.put_copy(digest, bytes, &owners, tenant.as_deref());
         let stored = self.parts.clock.timeout(STALL_MAX, store).await;
         match stored.ok_or_else(|| Status::deadline_exceeded("the disk does not respond"))? {
             Ok(()) => Ok(Response::new(PutArtifactReply {})),
@@ -465,6 +469,7 @@ impl Peer for PeerService {
             drawer,
             controlnet_capacity: self.engine.as_ref().and_then(|it| it.controlnet_capacity()),
             shared_config: self.shared_config.clone().into_iter().collect(),
+            storage_config: self.storage_config.clone().into_iter().collect(),
             http_origin: self.http_origin.clone(),
             removed,
             wants_vote: self.parts.promote && is_newcomer,

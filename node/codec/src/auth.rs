@@ -1,10 +1,12 @@
 //! Encodes and decodes the access policy and its changes.
 
 use super::{DecodeError, array};
+use crate::command::{job, job_bytes};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::auth_change::Change;
 use atelier_proto::peer::v1::on_behalf_of;
 use atelier_state::Digest;
+use atelier_state::JobId;
 use atelier_state::NodeId;
 use atelier_state::auth::{Anonymous, ApiKey, Auth, AuthChange, Caller, Role};
 use std::sync::Arc;
@@ -87,4 +89,17 @@ fn key_from_proto(key: pb::StoredKey) -> Result<ApiKey, DecodeError> {
 fn anonymous_from_proto(level: u32) -> Result<Anonymous, DecodeError> {
     let known = Anonymous::ALL.into_iter().find(|known| *known as u32 == level);
     known.ok_or_else(|| DecodeError::missing("auth.anonymous").newer())
+}
+
+/// Encodes the API key of a job for a snapshot.
+pub fn job_key_to_proto((job, key): (&JobId, &u64)) -> pb::JobApiKey {
+    pb::JobApiKey { job: job_bytes(*job), key: *key }
+}
+
+/// Decodes what [`job_key_to_proto`] returns.
+///
+/// # Errors
+/// The job's id has another length.
+pub fn job_key_from_proto(record: pb::JobApiKey) -> Result<(JobId, u64), DecodeError> {
+    Ok((job("api_keys.job", &record.job)?, record.key))
 }

@@ -3,7 +3,7 @@
 use crate::erasure::{erasure_to_proto, step_to_proto};
 use atelier_proto::peer::v1 as pb;
 use atelier_proto::peer::v1::command::Command as Kind;
-use atelier_state::cluster::{Cluster, ClusterChange, StorageReport};
+use atelier_state::cluster::{Cluster, ClusterChange, Marker, StorageReport};
 use atelier_state::space::Space;
 use atelier_state::{LogIndex, NodeId};
 
@@ -18,8 +18,19 @@ pub(crate) fn change_to_proto(change: &ClusterChange) -> Kind {
         ClusterChange::ReportSpace(node, space) => Kind::ReportSpace(space_to_proto((node, space))),
         ClusterChange::Restore(at_ms) => Kind::Restore(*at_ms),
         ClusterChange::Erase(scope, step) => Kind::Erase(step_to_proto(scope, step)),
+        ClusterChange::MarkStorage(node, location) => {
+            Kind::MarkStorage(marker_to_proto((location, &Marker::WrittenBy(*node))))
+        }
         other => crate::without_encoding(other),
     }
+}
+
+fn marker_to_proto((location, marker): (&String, &Marker)) -> pb::StorageMarker {
+    pb::StorageMarker { location: location.clone(), node: marker.writer().map_or(0, |it| it.0) }
+}
+
+fn marker_from_proto(pb::StorageMarker { location, node }: pb::StorageMarker) -> (String, Marker) {
+    (location, if node == 0 { Marker::Awaited } else { Marker::WrittenBy(NodeId(node)) })
 }
 
 fn storage_to_proto(node: NodeId, report: Option<&StorageReport>) -> pb::NodeStorage {
@@ -54,6 +65,7 @@ pub fn cluster_to_proto(cluster: &Cluster) -> pb::ClusterSnapshot {
         space: cluster.space.iter().map(space_to_proto).collect(),
         restored_ms: cluster.restored_ms,
         erasures: cluster.erasures.iter().map(erasure_to_proto).collect(),
+        markers: cluster.markers.iter().map(marker_to_proto).collect(),
     }
 }
 
@@ -66,5 +78,6 @@ pub fn cluster_from_proto(snapshot: pb::ClusterSnapshot) -> Cluster {
     cluster.storage = reports.filter_map(|(node, report)| Some((node, report?))).collect();
     cluster.space = snapshot.space.into_iter().map(space_from_proto).collect();
     cluster.restored_ms = snapshot.restored_ms;
+    cluster.markers = snapshot.markers.into_iter().map(marker_from_proto).collect();
     cluster
 }

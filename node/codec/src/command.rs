@@ -13,6 +13,7 @@ use atelier_proto::peer::v1::command::Command as Kind;
 use atelier_state::blame::Cause;
 use atelier_state::cluster::ClusterChange;
 use atelier_state::fleet::FleetChange;
+use atelier_state::space::SpaceClaim;
 use atelier_state::{
     AllocateNode, Archive, ArtifactRef, Assign, Author, Cancel, ChangeAuth, ChangeRegions,
     ChangeRegistry, Command, Complete, Digest, Expire, Fail, FencingToken, Forget, ForgetKeys,
@@ -122,6 +123,12 @@ fn level_14_to_proto(command: &Command) -> Kind {
         Command::Decline(job, token) => {
             Kind::Decline(pb::Decline { job: job_bytes(*job), token: token.0 })
         }
+        &Command::ClaimSpace(job, token, claim) => Kind::ClaimSpace(pb::ClaimSpace {
+            job: job_bytes(job),
+            token: token.0,
+            bytes: claim.bytes(),
+            waits: matches!(claim, SpaceClaim::Await(_)),
+        }),
         Command::OfferSlot(job, token) => {
             Kind::OfferSlot(pb::OfferSlot { job: job_bytes(*job), token: token.0 })
         }
@@ -350,6 +357,13 @@ fn level_27_from_proto(kind: Kind) -> Result<Command, DecodeError> {
             Command::Identified(id, Box::new(command_from_proto(*command)?))
         }
         Kind::LoseLease(fail) => Command::LoseLease(fail_from_proto(fail)?),
+        Kind::MarkStorage(it) => {
+            Command::ChangeCluster(ClusterChange::MarkStorage(NodeId(it.node), it.location))
+        }
+        Kind::ClaimSpace(it) => {
+            let claim = if it.waits { SpaceClaim::Await } else { SpaceClaim::Reserve };
+            Command::ClaimSpace(job("claim.job", &it.job)?, FencingToken(it.token), claim(it.bytes))
+        }
         Kind::DateHistory(date) => history::date_from_proto(date),
         Kind::ResumeLease(resume) => history::resume_from_proto(&resume)?,
         other => Command::pools(pools::change_from_proto(other)?),

@@ -17,6 +17,9 @@ pub(crate) fn step_to_proto(scope: &Scope, step: &ErasureStep) -> pb::ErasureSte
         ErasureStep::AddFiles(files) => {
             Step::AddFiles(pb::ErasedFiles { digests: files.iter().map(file_to_proto).collect() })
         }
+        ErasureStep::DropNames(files) => {
+            Step::DropNames(pb::ErasedFiles { digests: files.iter().map(file_to_proto).collect() })
+        }
         ErasureStep::Cleared(node, changed) => {
             Step::Cleared(pb::ErasureCleared { node: node.0, changed: changed.0 })
         }
@@ -30,6 +33,7 @@ pub(crate) fn step_from_proto(message: pb::ErasureStep) -> Result<Command, Decod
     let step = match message.step.ok_or_else(|| DecodeError::missing("erasure.step"))? {
         Step::Begin(it) => ErasureStep::Begin(it.generation, author_from_proto(it.author)),
         Step::AddFiles(it) => ErasureStep::AddFiles(files_from_proto(&it.digests)?),
+        Step::DropNames(it) => ErasureStep::DropNames(files_from_proto(&it.digests)?),
         Step::Cleared(it) => ErasureStep::Cleared(NodeId(it.node), LogIndex(it.changed)),
         Step::Finish(changed) => ErasureStep::Finish(LogIndex(changed)),
     };

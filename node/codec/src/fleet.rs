@@ -89,13 +89,16 @@ pub(crate) fn memory_from_proto(memory: &pb::WorkerMemory) -> (NodeId, WorkerMem
 }
 
 pub(crate) fn consumption_to_proto(consumed: Consumption) -> Option<pb::Consumption> {
-    let Consumption { pixel_steps, engine_us, tokens, .. } = consumed;
-    Some(pb::Consumption { pixel_steps, engine_us, tokens })
+    let Consumption { pixel_steps, engine_us, tokens, packed_files, .. } = consumed;
+    Some(pb::Consumption { pixel_steps, engine_us, tokens, packed_files })
 }
 
 pub(crate) fn consumption_from_proto(consumed: Option<pb::Consumption>) -> Consumption {
-    let pb::Consumption { pixel_steps, engine_us, tokens } = consumed.unwrap_or_default();
-    Consumption::new(pixel_steps, engine_us, tokens)
+    let pb::Consumption { pixel_steps, engine_us, tokens, packed_files } =
+        consumed.unwrap_or_default();
+    let mut consumed = Consumption::new(pixel_steps, engine_us, tokens);
+    consumed.packed_files = packed_files;
+    consumed
 }
 
 pub(crate) fn charge_to_proto(charge: &Charge) -> pb::Charge {

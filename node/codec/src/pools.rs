@@ -41,8 +41,12 @@ pub(crate) fn change_to_proto(change: &PoolChange) -> Kind {
         PoolChange::NameFile(order) => {
             let NameFile { tenant, name, input, bytes, replaces, tenant_bytes_max, .. } =
                 order.clone();
-            let file = Some(pb::NamedFile { tenant, name, input, bytes, used: 0 });
+            let file = Some(pb::NamedFile { tenant, name, input, bytes, ..Default::default() });
             Kind::NameFile(pb::NameFile { file, replaces, tenant_bytes_max })
+        }
+        PoolChange::UseName(order) => {
+            let NameFile { tenant, name, input, bytes, .. } = order.clone();
+            Kind::UseName(pb::NamedFile { tenant, name, input, bytes, ..Default::default() })
         }
         other => crate::without_encoding(other),
     }
@@ -73,6 +77,9 @@ pub(crate) fn change_from_proto(kind: Kind) -> Result<PoolChange, DecodeError> {
             order.replaces = it.replaces;
             order.tenant_bytes_max = it.tenant_bytes_max;
             PoolChange::NameFile(order)
+        }
+        Kind::UseName(it) => {
+            PoolChange::UseName(NameFile::new(it.tenant, it.name, it.input, it.bytes))
         }
         _ => return Err(DecodeError::missing("command").newer()),
     })
@@ -125,6 +132,8 @@ pub fn file_names_to_proto((tenant, names): (&Arc<str>, &FileNames)) -> Vec<pb::
         input: file.input.clone(),
         bytes: file.bytes,
         used: file.used.0,
+        unused: file.is_unused,
+        replaced_unused: file.replaced_unused,
     };
     names.iter().map(encode).collect()
 }
@@ -135,6 +144,8 @@ pub fn file_names_from_proto(records: Vec<pb::NamedFile>) -> BTreeMap<Arc<str>, 
     for record in records {
         let mut file = NamedFile::default();
         (file.input, file.bytes, file.used) = (record.input, record.bytes, LogIndex(record.used));
+        file.is_unused = record.unused;
+        file.replaced_unused = record.replaced_unused;
         tenants.entry(record.tenant.into()).or_default().insert(record.name.into(), file);
     }
     tenants

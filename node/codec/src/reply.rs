@@ -69,6 +69,7 @@ fn refusal_to_proto(refusal: &Refusal) -> pb::Refused {
             pb::Refused { number: *number, ..plain(Kind::StaleIncarnation) }
         }
         Refusal::NoSlot => plain(Kind::NoSlot),
+        Refusal::NoSpace => plain(Kind::NoSpace),
         Refusal::RosterFull => plain(Kind::RosterFull),
         Refusal::TenantFull(bound) => pb::Refused { number: *bound, ..plain(Kind::TenantFull) },
         Refusal::StaleVersion(version) => {
@@ -128,6 +129,7 @@ fn refusal_from_proto(refused: pb::Refused) -> Result<Refusal, DecodeError> {
         Kind::UnknownNode => Refusal::UnknownNode,
         Kind::StaleIncarnation => Refusal::StaleIncarnation(number),
         Kind::NoSlot => Refusal::NoSlot,
+        Kind::NoSpace => Refusal::NoSpace,
         Kind::RosterFull => Refusal::RosterFull,
         Kind::TenantFull => Refusal::TenantFull(number),
         Kind::StaleVersion => Refusal::StaleVersion(number),

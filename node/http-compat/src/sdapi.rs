@@ -99,6 +99,8 @@ struct Name {
     is_task: bool,
     /// The keys among which a call is looked for that its client named by a key of its own.
     among: Option<Keys>,
+    /// Ends such a key, so that another caller finds the request only with the same body.
+    body: String,
 }
 
 impl Name {
@@ -133,6 +135,10 @@ impl Name {
             is_task: task.is_some() && own.is_none(),
             // A retry may have another address, API key or task, of which the keys are made.
             among: own.is_some().then(|| Keys::new(&call.identity, KEY.to_owned())),
+            body: match own.is_some() && http.gateway.jobs.keys_may_name_bodies() {
+                true => format!("={}", digits(body)),
+                false => String::new(),
+            },
             unique: own.or_else(|| call.request_name(body)).unwrap_or_else(new),
         };
         if name.is_task {
@@ -148,18 +154,24 @@ impl Name {
     /// that lost the answer: it cannot be told from one that has a single id for all its calls, and would get the first
     /// picture for good.
     async fn key(self, http: &HttpState, call: &HttpRequest) -> Result<String, Problem> {
-        let Name { keys, unique, is_task, among } = self;
+        let Name { keys, unique, is_task, among, body } = self;
+        let (jobs, tenant) = (&http.gateway.jobs, call.tenant());
+        let own = format!("{}{unique}", keys.prefix());
+
         let known = match among {
             Some(among) => {
-                http.gateway
-                    .jobs
-                    .recent_request(among, call.tenant().to_owned(), unique.clone())
-                    .await?
+                let recent = |suffix| jobs.recent_request(among.clone(), tenant.to_owned(), suffix);
+                let same = recent(format!("{unique}{body}")).await?;
+                match jobs.request_with_prefix(tenant, &own).or(same) {
+                    // The key of a request from before the upgrade names no body.
+                    None if !body.is_empty() => recent(unique).await?,
+                    known => known,
+                }
             }
-            None if is_task => http.gateway.jobs.request_in_progress(keys.clone()).await?,
+            None if is_task => jobs.request_in_progress(keys).await?,
             None => None,
         };
-        Ok(known.unwrap_or_else(|| format!("{}{unique}", keys.prefix())))
+        Ok(known.unwrap_or(own + &body))
     }
 
     /// Returns what the sides of its jobs are rounded up to: 1, unless older nodes cropped the

@@ -242,14 +242,10 @@ impl HttpRequest {
 
     /// Returns where [`HttpRequest::key`] comes from.
     pub fn key_origin(&self) -> KeyOrigin {
-        // nginx's ids have 32 characters, and HAProxy's 36.
-        let looks_generated = self.id("x-request-id").is_some_and(|id| matches!(id.len(), 32 | 36));
         if self.headers.contains_key("idempotency-key") {
             KeyOrigin::Client
         } else if self.id(UNIQUE_ID).is_some() {
             KeyOrigin::Unique
-        } else if looks_generated && self.headers.contains_key("x-forwarded-for") {
-            KeyOrigin::LikelyUnique
         } else {
             KeyOrigin::Ambiguous
         }

@@ -13,6 +13,7 @@ use atelier_state::blame::Cause;
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -178,6 +179,18 @@ impl Shelf for MeteredShelf {
 
     fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>> {
         self.inner.remove(digest)
+    }
+
+    fn owners(&self, digest: Digest) -> BoxFuture<'_, Result<BTreeSet<String>, ShelfError>> {
+        self.inner.owners(digest)
+    }
+
+    fn set_owners(
+        &self,
+        digest: Digest,
+        owners: BTreeSet<String>,
+    ) -> BoxFuture<'_, Result<(), ShelfError>> {
+        self.inner.set_owners(digest, owners)
     }
 
     fn space(&self) -> BoxFuture<'_, Option<(u64, u64)>> {

@@ -546,6 +546,23 @@ impl Config {
         shared.map(|field| (field.key.to_owned(), (field.get)(self))).collect()
     }
 
+    /// Returns all keys of `[storage]` and `[backup]`, none of which is a secret. One that has its
+    /// default is empty.
+    pub(crate) fn storage_values(&self) -> BTreeMap<String, String> {
+        let default = Config::default();
+        let is_of_storage = |key: &str| key.starts_with("storage.") || key.starts_with("backup.");
+
+        let entry = |field: &fields::Field| {
+            let value = (field.get)(self);
+            let is_set = match field.key {
+                "backup.storage" => self.backup.storage.is_some(),
+                _ => value != (field.get)(&default),
+            };
+            (field.key.to_owned(), if is_set { value } else { String::new() })
+        };
+        fields::all().filter(|field| is_of_storage(field.key)).map(entry).collect()
+    }
+
     /// Returns a commented TOML file of this configuration, without the cluster token.
     #[must_use]
     pub fn to_commented_toml(&self) -> String {

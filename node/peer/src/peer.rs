@@ -30,6 +30,7 @@ mod grpc_health;
 mod legacy;
 mod liveness_probe;
 mod loops;
+mod marker;
 mod models;
 mod notify;
 mod observer;

@@ -9,7 +9,7 @@ use super::Clock;
 use atelier_state::job::Digest;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -51,11 +51,32 @@ pub trait Shelf: Send + Sync + 'static {
     /// Where the medium fails.
     fn list(&self) -> BoxFuture<'_, Result<Vec<(Digest, Duration)>, ShelfError>>;
 
-    /// Drops an artifact; one that does not lie there is no error.
+    /// Drops an artifact and its owners; one that does not lie there is no error.
     ///
     /// # Errors
     /// Where the medium fails.
     fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>>;
+
+    /// Returns the records of an artifact's owners. A store that cannot keep any returns none.
+    ///
+    /// # Errors
+    /// If the medium fails.
+    fn owners(&self, _digest: Digest) -> BoxFuture<'_, Result<BTreeSet<String>, ShelfError>> {
+        Box::pin(ready(Ok(BTreeSet::new())))
+    }
+
+    /// Replaces the records of an artifact's owners, also before it is stored. Each is a valid file
+    /// name.
+    ///
+    /// # Errors
+    /// If the medium fails.
+    fn set_owners(
+        &self,
+        _digest: Digest,
+        _owners: BTreeSet<String>,
+    ) -> BoxFuture<'_, Result<(), ShelfError>> {
+        Box::pin(ready(Ok(())))
+    }
 
     /// Returns the free and the total bytes of the disk; `None` where they are unknown.
     fn space(&self) -> BoxFuture<'_, Option<(u64, u64)>> {
@@ -84,16 +105,21 @@ pub enum ShelfError {
 pub struct MemoryShelf {
     clock: Arc<dyn Clock>,
     artifacts: Arc<Mutex<BTreeMap<Digest, (Bytes, Duration)>>>,
+    owners: Arc<Mutex<BTreeMap<Digest, BTreeSet<String>>>>,
 }
 
 impl MemoryShelf {
     /// Makes an empty shelf. Clones share what lies there, as processes share a disk.
     pub fn new(clock: Arc<dyn Clock>) -> MemoryShelf {
-        MemoryShelf { clock, artifacts: Arc::default() }
+        MemoryShelf { clock, artifacts: Arc::default(), owners: Arc::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Digest, (Bytes, Duration)>> {
         self.artifacts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lock_owners(&self) -> MutexGuard<'_, BTreeMap<Digest, BTreeSet<String>>> {
+        self.owners.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -123,6 +149,20 @@ impl Shelf for MemoryShelf {
 
     fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>> {
         self.lock().remove(&digest);
+        self.lock_owners().remove(&digest);
+        Box::pin(ready(Ok(())))
+    }
+
+    fn owners(&self, digest: Digest) -> BoxFuture<'_, Result<BTreeSet<String>, ShelfError>> {
+        Box::pin(ready(Ok(self.lock_owners().get(&digest).cloned().unwrap_or_default())))
+    }
+
+    fn set_owners(
+        &self,
+        digest: Digest,
+        owners: BTreeSet<String>,
+    ) -> BoxFuture<'_, Result<(), ShelfError>> {
+        self.lock_owners().insert(digest, owners);
         Box::pin(ready(Ok(())))
     }
 }

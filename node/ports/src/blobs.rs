@@ -68,6 +68,21 @@ pub trait BlobStore: Send + Sync + 'static {
         Box::pin(ready(false))
     }
 
+    /// Whether a deleted object stays as an old version, at least for some time.
+    fn has_versions(&self) -> BoxFuture<'_, bool> {
+        Box::pin(ready(false))
+    }
+
+    /// Whether this could be a mount point whose file system is absent.
+    fn may_be_unmounted(&self) -> BoxFuture<'_, bool> {
+        Box::pin(ready(false))
+    }
+
+    /// Returns the URL of the cluster's marker, if this store is not used because it lacks that.
+    fn missing_marker(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(ready(None))
+    }
+
     /// Deletes an object. A missing one is no error.
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>>;
 

@@ -35,6 +35,7 @@ mod records;
 mod regions;
 mod registry;
 mod rollout;
+mod space;
 mod submit;
 mod usage;
 mod webhooks;
@@ -103,6 +104,7 @@ impl State {
             }
             Command::ChangeHistory(change) => self.change_history(*change),
             Command::OfferSlot(job, token) => self.offer_slot(*job, *token),
+            Command::ClaimSpace(job, token, claim) => self.claim_space(*job, *token, *claim),
             Command::Cancel(cancel) => self.cancel(index, cancel),
             Command::Forget(forget) => Ok(self.forget(forget)),
             Command::AllocateNode(allocate) => self.allocate_node(index, allocate),

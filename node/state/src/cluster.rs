@@ -4,6 +4,7 @@
 //! same name. Stored data is therefore named by the id, and only nodes that agree write it.
 
 use crate::erasure::{ErasureStep, Erasures, Scope};
+use crate::features;
 use crate::reply::LogIndex;
 use crate::roster::NodeId;
 use crate::space::Space;
@@ -28,6 +29,18 @@ pub struct Cluster {
     pub restored_ms: u64,
     /// The erasures in progress.
     pub erasures: Erasures,
+    /// The storages that the cluster has used, by location. From feature level 27 on.
+    pub markers: BTreeMap<String, Marker>,
+}
+
+/// What shows that a location holds the cluster's storage, and is no bare mount point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Marker {
+    /// Nothing yet. An earlier release has used the storage, so it may hold data.
+    Awaited,
+    /// The object that this node has written there.
+    WrittenBy(NodeId),
 }
 
 /// How a node uses object storage.
@@ -59,12 +72,41 @@ pub enum ClusterChange {
     Restore(u64),
     /// Takes a step of an erasure.
     Erase(Scope, Box<ErasureStep>),
+    /// Records that a node has written its marker to a location, unless that has one. Needs feature
+    /// level 27.
+    MarkStorage(NodeId, String),
+}
+
+impl ClusterChange {
+    /// Returns the feature level that it needs.
+    pub(crate) fn features(&self) -> u32 {
+        match self {
+            ClusterChange::MarkStorage(..) => features::RECORDED_FACTS,
+            ClusterChange::Erase(_, step) if matches!(**step, ErasureStep::DropNames(_)) => {
+                features::RECORDED_FACTS
+            }
+            ClusterChange::ReportSpace(..)
+            | ClusterChange::Restore(_)
+            | ClusterChange::Erase(..) => features::RESILIENCE,
+            _ => features::CLUSTER_ID,
+        }
+    }
 }
 
 impl StorageReport {
     /// Creates a report.
     pub fn new(location: String, encryption: Option<String>) -> StorageReport {
         StorageReport { location, encryption }
+    }
+}
+
+impl Marker {
+    /// Returns the node that has written it.
+    pub fn writer(self) -> Option<NodeId> {
+        match self {
+            Marker::Awaited => None,
+            Marker::WrittenBy(node) => Some(node),
+        }
     }
 }
 
@@ -102,5 +144,14 @@ impl State {
     /// Returns the cluster's id and storage.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
+    }
+
+    /// Returns the marker of a location; `None` if it is a new storage.
+    pub fn marker_of(&self, location: &str) -> Option<Marker> {
+        if self.records_facts() {
+            return self.cluster.markers.get(location).copied();
+        }
+        let is_used = self.cluster.storage.values().any(|it| it.location == location);
+        is_used.then_some(Marker::Awaited)
     }
 }

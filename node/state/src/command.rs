@@ -18,6 +18,7 @@ use crate::reply::LogIndex;
 use crate::requests::RequestId;
 use crate::roster::NodeId;
 use crate::settings::{self, SettingChange};
+use crate::space::SpaceClaim;
 use crate::trail::Author;
 use crate::usage::{Charge, Consumption};
 use crate::warning::{self, Warning};
@@ -120,6 +121,8 @@ pub enum Command {
     LoseLease(Fail),
     /// Adds to the history of leases, or to the cluster's events.
     ChangeHistory(HistoryChange),
+    /// Records the size of a leased job's result, before any of it is stored.
+    ClaimSpace(JobId, FencingToken, SpaceClaim),
 }
 
 /// Its match is exhaustive, so a new command is added here, and the property tests then demand a
@@ -145,7 +148,7 @@ kinds! {
     Expire ForgetKeys SetSettings SetNode RaiseFeatures Mark NoteAct ChangeRegistry ChangeRegions
     ChangeAuth SetArchive ChangeCluster FailExternal OnBehalfOf Decline ChangeFleet Metered
     Charge EndAttempt TooLarge SetArchiveOf Delete ChangePools OfferSlot WithWebhook SetDelivery
-    Defer Identified LoseLease ChangeHistory
+    Defer Identified LoseLease ChangeHistory ClaimSpace
 }
 
 /// Accepts a job.
@@ -469,16 +472,15 @@ impl Command {
         let level = |is_first| if is_first { features::FIRST } else { features::SETTINGS };
         match self {
             Command::Identified(_, command) => command.features().max(features::RECORDED_FACTS),
-            Command::LoseLease(_) | Command::ChangeHistory(_) => features::RECORDED_FACTS,
+            Command::LoseLease(_) | Command::ChangeHistory(_) | Command::ClaimSpace(..) => {
+                features::RECORDED_FACTS
+            }
+            Command::Metered(consumed, _) if consumed.packed_files > 0 => features::RECORDED_FACTS,
+            Command::ChangeCluster(change) => change.features(),
             Command::OnBehalfOf(Caller::Worker(_), command) => {
                 command.features().max(features::WORKER_CLIENTS)
             }
-            Command::Defer(..)
-            | Command::ChangeCluster(
-                ClusterChange::ReportSpace(..)
-                | ClusterChange::Restore(_)
-                | ClusterChange::Erase(..),
-            ) => features::RESILIENCE,
+            Command::Defer(..) => features::RESILIENCE,
             Command::WithWebhook(..) | Command::SetDelivery(_) => features::WEBHOOKS,
             Command::OfferSlot(..) => features::SLOT_OFFERS,
             Command::ChangePools(change) => change.features(),
@@ -497,7 +499,7 @@ impl Command {
             | Command::ChangeFleet(FleetChange::ReportMemory(..)) => features::CAUSES,
             Command::ChangeFleet(_) | Command::Metered(..) => features::FLEET,
             Command::Decline(..) => features::SERVED_ROUTING,
-            Command::ChangeCluster(_) | Command::FailExternal(_) => features::CLUSTER_ID,
+            Command::FailExternal(_) => features::CLUSTER_ID,
             Command::OnBehalfOf(_, command) => command.features().max(features::CLUSTER_ID),
             Command::Submit(Submit { queue: Some(_), .. })
             | Command::RegisterNode(RegisterNode { serves: Some(_), .. }) => {

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `Begin` | an admin | It covers the jobs accepted before it. A tenant loses its file names. |
 //! | `AddFiles`, `Cancel`, `Delete` | the leader | The covered jobs go, kept ones too. |
+//! | `DropNames` | the leader | A job's inputs lose their names, unless another job needs them. |
 //! | `Cleared` | each member | Its files, its log and the archive hold nothing of them. |
 //! | `Finish` | the leader | Every member has reported, so the record goes. |
 //!
@@ -23,7 +24,7 @@ use std::sync::Arc;
 pub const ERASURES_MAX: usize = 4_096;
 /// Files in one [`ErasureStep::AddFiles`].
 pub const STEP_FILES_MAX: usize = 1_024;
-/// Files of all erasures. Further ones are not listed, and wait for the ordinary collection. A job's
+/// Files of all erasures. Further ones are not listed, and are found only by their owners. A job's
 /// erasure can always list [`STEP_FILES_MAX`].
 pub(crate) const FILES_MAX: usize = 262_144;
 
@@ -70,6 +71,8 @@ pub enum ErasureStep {
     Cleared(NodeId, LogIndex),
     /// Ends the erasure, unless it has changed since this index.
     Finish(LogIndex),
+    /// Takes the tenant's names from these blobs, which would else keep them. Needs feature level 27.
+    DropNames(Vec<Digest>),
 }
 
 impl Scope {
@@ -95,6 +98,15 @@ impl State {
             let scope = Scope::new(Arc::clone(&job.submit.tenant), id);
             self.cluster.erasures.get(&scope).is_some_and(|it| job.accepted < it.begun)
         })
+    }
+
+    /// Walks the erasures in progress of a tenant and of its jobs.
+    pub fn erasures_of<'a>(
+        &'a self,
+        tenant: &'a str,
+    ) -> impl Iterator<Item = (&'a Scope, &'a Erasure)> {
+        let from_first = self.cluster.erasures.range(Scope::new(tenant, None)..);
+        from_first.take_while(move |(scope, _)| *scope.tenant == *tenant)
     }
 
     /// Walks the jobs in a scope, the newest image jobs first.

@@ -60,7 +60,7 @@ pub const WEBHOOKS: u32 = 25;
 /// Ageing by priority, deferred jobs, awaited workers, reports of disk space and the names of uploads.
 pub const RESILIENCE: u32 = 26;
 /// The origin of each model version's variant, commands with a request id, a limit of deferrals, the
-/// history of leases and the cluster's events.
+/// history of leases, the cluster's events, the markers of storages and reserved space.
 pub const RECORDED_FACTS: u32 = 27;
 /// The highest level that this version supports; `RaiseFeatures` beyond it stops a node.
 pub const LATEST: u32 = RECORDED_FACTS;

@@ -2,6 +2,7 @@
 //!
 //! A name keeps its file stored. Beyond a tenant's limit, the least recently used name expires: it
 //! loses its file, and stays known, so that it does not come to mean a server's own file of that name.
+//! An erased name expires too, and only its hash stays.
 
 use crate::job::Digest;
 use crate::mutants::FeatureBug;
@@ -28,6 +29,10 @@ pub struct NamedFile {
     pub bytes: u64,
     /// The last entry that has set or renewed the name.
     pub used: LogIndex,
+    /// No job has named it since it got this file. From here on feature level 27.
+    pub is_unused: bool,
+    /// It has lost another file to this one before any job had used that.
+    pub replaced_unused: bool,
 }
 
 /// Gives a file a name, or renews that name.
@@ -68,6 +73,12 @@ impl State {
         self.file_names.get(tenant)
     }
 
+    /// Returns what a tenant's name stands for.
+    pub fn named_file(&self, tenant: &str, name: &str) -> Option<&NamedFile> {
+        let names = self.file_names(tenant)?;
+        names.get(name).or_else(|| names.get(&hashed(name)))
+    }
+
     /// Walks the digests of all named files.
     pub fn named_digests(&self) -> impl Iterator<Item = Digest> + '_ {
         self.file_names.values().flat_map(FileNames::values).filter_map(NamedFile::digest)
@@ -78,14 +89,21 @@ impl State {
     }
 
     pub(crate) fn name_file(&mut self, index: LogIndex, order: &NameFile) {
+        let records_facts = self.records_facts();
         let names = self.file_names.entry(order.tenant.as_str().into()).or_default();
-        let current = names.get(order.name.as_str()).map_or("", |file| &file.input);
-        let may_replace = current == order.replaces && !FeatureBug::OverwriteIgnored.is_on();
-        if !(current.is_empty() || current == order.input || may_replace) {
+        let mut file = names.get(order.name.as_str()).cloned().unwrap_or_default();
+        let may_replace = file.input == order.replaces && !FeatureBug::OverwriteIgnored.is_on();
+        if !(file.input.is_empty() || file.input == order.input || may_replace) {
             return;
         }
 
-        let file = NamedFile { input: order.input.clone(), bytes: order.bytes, used: index };
+        if file.input != order.input {
+            file.input.clone_from(&order.input);
+            file.replaced_unused = file.is_unused;
+            file.is_unused = records_facts;
+        }
+        file.bytes = order.bytes;
+        file.used = index;
         names.insert(order.name.as_str().into(), file);
         expire_beyond(names, order);
 
@@ -97,6 +115,32 @@ impl State {
         }
     }
 
+    pub(crate) fn use_name(&mut self, index: LogIndex, order: &NameFile) {
+        let names = self.file_names.get_mut(order.tenant.as_str());
+        let file = names.and_then(|names| names.get_mut(order.name.as_str()));
+        if let Some(file) = file.filter(|file| file.input == order.input && file.bytes > 0) {
+            file.is_unused = false;
+            file.used = index;
+        }
+    }
+
+    /// Lets a tenant's names of some files expire, unless they were set or used at or after `since`.
+    /// Returns whether there were any.
+    pub(crate) fn erase_names(&mut self, tenant: &str, files: &[Digest], since: LogIndex) -> bool {
+        let Some(names) = self.file_names.get_mut(tenant) else { return false };
+        let is_erased = |file: &NamedFile| {
+            file.used < since && file.digest().is_some_and(|digest| files.contains(&digest))
+        };
+        let erased = names.iter().filter(|(_, file)| is_erased(file));
+        let erased = Vec::from_iter(erased.map(|(name, file)| (Arc::clone(name), file.used)));
+
+        for (name, used) in &erased {
+            names.remove(name);
+            names.insert(hashed(name), NamedFile { used: *used, ..NamedFile::default() });
+        }
+        !erased.is_empty()
+    }
+
     fn drop_oldest_name(&mut self, tenant: &Arc<str>) {
         let names = &mut self.file_names[tenant];
         let oldest = names.iter().min_by_key(|(_, file)| file.used).expect("it has a name");
@@ -105,6 +149,11 @@ impl State {
             self.file_names.remove(tenant);
         }
     }
+}
+
+/// Returns what stays of an erased name. Other names begin with their type, such as `input/`.
+fn hashed(name: &str) -> Arc<str> {
+    format!("erased/{}", blake3::hash(name.as_bytes())).into()
 }
 
 /// Lets the least recently used names expire until the tenant is within its limit, but never the new one.

@@ -4,7 +4,7 @@ use crate::command::{Submit, TenantKey};
 use crate::features;
 use crate::job::{Digest, Job, JobId};
 use crate::limits::{KEYS_MAX, KEYS_MAX_BEFORE_5};
-use crate::state::FeatureLevel;
+use crate::state::{FeatureLevel, State};
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
@@ -45,6 +45,8 @@ pub(crate) struct Keys {
     // Derived: by the time of their jobs' ends.
     pub(crate) oldest: OrdSet<(u64, TenantKey)>,
     shares: Shares,
+    // The API key that brought each key, by its job. From feature level 27 on.
+    pub(crate) api_keys: OrdMap<JobId, u64>,
 }
 
 /// The keys of forgotten jobs by tenant. All of it is derived.
@@ -131,10 +133,30 @@ impl Keys {
         if let Some(record) = self.forgotten.remove(key) {
             let entry = self.oldest.remove(&(record.finished_ms, key.clone()));
             assert!(entry.is_some(), "the index names each record");
+            self.api_keys.remove(&record.job);
             self.shares.change(&key.tenant, |keys| {
                 keys.remove(&(record.finished_ms, Arc::clone(&key.key)));
             });
         }
+    }
+}
+
+impl State {
+    /// Returns the id of the API key with which an idempotency key was first used, if that is known.
+    pub fn api_key_of(&self, tenant: &str, key: &str) -> Option<u64> {
+        let key = TenantKey { tenant: tenant.into(), key: key.into() };
+        let job = self.keys.owner(&key).or_else(|| Some(self.keys.forgotten(&key)?.job))?;
+        self.keys.api_keys.get(&job).copied()
+    }
+
+    /// Returns a tenant's first idempotency key with a prefix, also if its job is forgotten.
+    pub fn first_key_with(&self, tenant: &str, prefix: &str) -> Option<&str> {
+        let least = TenantKey { tenant: tenant.into(), key: prefix.into() };
+        let owned = self.keys.owners.get_next(&least).map(|(key, _)| key);
+        let forgotten = self.keys.forgotten.get_next(&least).map(|(key, _)| key);
+
+        let mut next = owned.into_iter().chain(forgotten);
+        next.find(|it| *it.tenant == *tenant && it.key.starts_with(prefix)).map(|it| &*it.key)
     }
 }
 

@@ -67,6 +67,8 @@ pub enum PoolChange {
     StopAwaiting(NodeId),
     /// Names an uploaded file for the workflows of all pools.
     NameFile(NameFile),
+    /// Renews a name that a job has used, if it still has this input. Needs feature level 27.
+    UseName(NameFile),
 }
 
 /// Why a pool refuses a command. The numbers are sent between nodes.
@@ -168,6 +170,7 @@ impl PoolChange {
             PoolChange::ReportContents(..)
             | PoolChange::StopAwaiting(_)
             | PoolChange::NameFile(_) => features::RESILIENCE,
+            PoolChange::UseName(_) => features::RECORDED_FACTS,
             _ => features::POOLS,
         }
     }

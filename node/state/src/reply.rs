@@ -129,4 +129,7 @@ pub enum Refusal {
     /// The job's webhook is refused.
     #[error(transparent)]
     Webhook(#[from] WebhookRefusal),
+    /// No node has space for the result.
+    #[error("no node has space for the result")]
+    NoSpace,
 }

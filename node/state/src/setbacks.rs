@@ -5,6 +5,7 @@
 
 use crate::blame::Cause;
 use crate::job::{Job, JobId, Phase};
+use crate::lease::FencingToken;
 use crate::roster::NodeId;
 use crate::state::State;
 use std::collections::BTreeSet;
@@ -33,6 +34,10 @@ pub struct Setbacks {
     pub error: String,
     /// The time of that, in milliseconds.
     pub failed_ms: u64,
+    /// The size of its result, if an attempt has claimed space for it. From feature level 27 on.
+    pub result_bytes: u64,
+    /// The lease that has reserved that space, which it holds until it ends.
+    pub reserved_by: Option<FencingToken>,
 }
 
 /// Why a queued job cannot start.

@@ -102,6 +102,8 @@ pub struct Snapshot {
     pub requests: BTreeMap<RequestId, Reply>,
     /// Empty below feature level 27.
     pub history: History,
+    /// The API key of each job whose idempotency key is known. Empty below feature level 27.
+    pub api_keys: BTreeMap<JobId, u64>,
 }
 
 /// Why data is not a state. Nothing is repaired: fetch the snapshot anew from another peer.
@@ -172,6 +174,7 @@ impl State {
             setbacks: self.setbacks.clone().into_iter().collect(),
             file_names: self.file_names.clone().into_iter().collect(),
             requests: self.requests.clone().into_iter().collect(),
+            api_keys: self.keys.api_keys.clone().into_iter().collect(),
             history: self.history.clone(),
             reference_models: self.reference_models.clone().into_iter().collect(),
         }
@@ -228,6 +231,7 @@ impl State {
             }
         }
         state.restore_keys(snapshot.keys)?;
+        state.keys.api_keys = snapshot.api_keys.into_iter().collect();
         state.webhooks.records = snapshot.webhooks.into_iter().collect();
         state.webhooks.used_ids = snapshot.webhook_ids.into_iter().collect();
         state.restore_jobs(snapshot.jobs)?;

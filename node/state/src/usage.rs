@@ -70,6 +70,9 @@ pub struct Consumption {
     pub engine_us: u64,
     /// Prompt and completion tokens of a request to a served model.
     pub tokens: u64,
+    /// The files of a workflow's result, if its artifacts are parts of one archive; otherwise 0.
+    /// Totals count them as images. From feature level 27 on.
+    pub packed_files: u32,
 }
 
 /// The sums over the jobs that delivered output.
@@ -127,7 +130,7 @@ pub struct Speed {
 impl Consumption {
     /// Creates the measurement of an attempt.
     pub fn new(pixel_steps: u64, engine_us: u64, tokens: u64) -> Consumption {
-        Consumption { pixel_steps, engine_us, tokens }
+        Consumption { pixel_steps, engine_us, tokens, packed_files: 0 }
     }
 }
 

@@ -62,6 +62,7 @@ pub(crate) fn check_at(command: &Command, level: u32) -> Result<(), Refusal> {
         | Command::Decline(job, token)
         | Command::ChangeHistory(HistoryChange::Resume { job, token, .. })
         | Command::OfferSlot(job, token) => check_holder(*job, *token),
+        Command::ClaimSpace(job, token, claim) => check_claim(*job, *token, claim.bytes()),
         Command::Cancel(cancel) => check_job(cancel.job),
         Command::Forget(forget) => count("jobs", forget.jobs.len(), 0..=FORGET_JOBS_MAX),
         Command::AllocateNode(allocate) => {
@@ -111,6 +112,11 @@ pub(crate) fn check_at(command: &Command, level: u32) -> Result<(), Refusal> {
         }
         Command::OnBehalfOf(_, it) | Command::Identified(_, it) => check_nested(command, it, level),
     }
+}
+
+fn check_claim(job: JobId, token: FencingToken, bytes: u64) -> Result<(), Refusal> {
+    check_holder(job, token)?;
+    count("bytes", bytes.try_into().unwrap_or(usize::MAX), 1..=u32::MAX as usize)
 }
 
 fn check_nested(outer: &Command, inner: &Command, level: u32) -> Result<(), Refusal> {
@@ -179,6 +185,7 @@ fn check_pools(change: &PoolChange) -> Result<(), Refusal> {
         PoolChange::ReportContents(node, _) | PoolChange::StopAwaiting(node) => {
             check_node("node", *node)
         }
+        PoolChange::UseName(order) => length("name", order.name.len(), 1..=TEXT_BYTES_MAX),
         PoolChange::NameFile(order) => {
             length("tenant", order.tenant.len(), 1..=NAME_BYTES_MAX)?;
             length("name", order.name.len(), 1..=TEXT_BYTES_MAX)?;
@@ -206,13 +213,19 @@ fn check_cluster(change: &ClusterChange) -> Result<(), Refusal> {
             length("tenant", scope.tenant.len(), 0..=NAME_BYTES_MAX)?;
             match &**step {
                 ErasureStep::Begin(_, author) => check_author(author),
-                ErasureStep::AddFiles(files) => count("files", files.len(), 0..=STEP_FILES_MAX),
+                ErasureStep::AddFiles(files) | ErasureStep::DropNames(files) => {
+                    count("files", files.len(), 0..=STEP_FILES_MAX)
+                }
                 ErasureStep::Cleared(node, _) => check_node("node", *node),
                 ErasureStep::Finish(_) => Ok(()),
             }
         }
         ClusterChange::ReportStorage(node, None) | ClusterChange::ReportSpace(node, _) => {
             check_node("node", *node)
+        }
+        ClusterChange::MarkStorage(node, location) => {
+            check_node("node", *node)?;
+            length("location", location.len(), 1..=LOCATION_BYTES_MAX)
         }
         ClusterChange::ReportStorage(_, Some(report)) => {
             length("location", report.location.len(), 1..=LOCATION_BYTES_MAX)?;

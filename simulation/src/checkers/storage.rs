@@ -158,6 +158,7 @@ fn owner_folder(name: &str) -> Option<&str> {
     match Vec::from_iter(name.split('/'))[..] {
         ["models", "blobs" | "versions", _, ..] => None,
         ["backups", _, folder, _, ..] | ["results" | "index", folder, _, ..] => Some(folder),
+        [marker] if marker.ends_with(".marker") => marker.get(.."cluster-".len() + 16),
         _ => Some(""),
     }
 }

@@ -54,7 +54,7 @@ deadline_missed | 504 | The job that the request waited for missed its [deadline
 ";
 
 /// The warnings of the engine and the state machine, which have no catalog.
-const OTHER_WARNINGS: [(&str, &str); 12] = [
+const OTHER_WARNINGS: [(&str, &str); 14] = [
     ("prompt_truncated", "the model reads only the start of the prompt; put what matters first"),
     ("vae_tiled", "the worker lacked memory, so the VAE ran in tiles; colours may be uneven"),
     ("cpu_fallback", "the worker computed on the CPU because its GPU is unusable"),
@@ -63,6 +63,11 @@ const OTHER_WARNINGS: [(&str, &str); 12] = [
     ("variant_changed", "a rollout changed the variant after the job got its steps and guidance"),
     ("outputs_skipped", "ComfyUI skipped some outputs, whose nodes are invalid or blocked"),
     ("file_not_returned", "a workflow's node listed no file; what it saved is only on the server"),
+    (
+        "foreign_file",
+        "an image of a workflow's result was saved by another prompt, also after a repeat",
+    ),
+    ("pool_seed_shared", "vLLM-Omni has used one seed for all images of the job"),
     ("previews_dropped", "a workflow's result has 256 files, and lacks its further previews"),
     ("output_not_labelled", "an output is too large to label, or is not a valid PNG, JPEG or WebP"),
     (

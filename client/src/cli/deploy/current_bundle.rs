@@ -3,7 +3,7 @@
 //! The secrets and the operator's settings come from the directory of `cluster init`. The members, and
 //! the settings on which all nodes must agree, come from the cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use atelier_client::Error;
@@ -35,7 +35,9 @@ struct Cluster {
     /// Where members respond that the cluster still has at another address.
     moved: Vec<String>,
     /// The keys on which all nodes must agree, with their values in TOML syntax.
-    shared_config: Vec<(String, String)>,
+    shared_config: BTreeMap<String, String>,
+    /// All keys of `[storage]` and `[backup]`; one that is not set is empty.
+    storage_config: BTreeMap<String, String>,
 }
 
 pub(super) async fn run(context: &Context, args: &BundleArgs) -> Result<Exit, Failure> {
@@ -46,7 +48,7 @@ pub(super) async fn run(context: &Context, args: &BundleArgs) -> Result<Exit, Fa
     let addresses = originals.iter().map(|it| it.settings().address().to_owned());
     let addresses =
         addresses.chain(context.connection.endpoints.clone()).chain([args.address.clone()]);
-    let cluster = match ask_cluster(addresses.collect(), &bundle).await? {
+    let cluster = match ask_cluster(addresses.collect(), &bundle, args).await? {
         Some(cluster) => cluster,
         None => first_layout(&originals, args)?,
     };
@@ -59,6 +61,7 @@ pub(super) async fn run(context: &Context, args: &BundleArgs) -> Result<Exit, Fa
     set_address(&mut config, args);
     set_place(&mut config, &cluster, member, args)?;
     set_shared(&mut config, &cluster.shared_config);
+    set_storage(&mut config, &cluster);
 
     bundle.config = config.to_string();
     bundle.moves_from = member.map(|it| it.address.clone()).filter(|it| *it != args.address);
@@ -146,7 +149,11 @@ fn credentials(ca: &Ca, original: &Bundle, address: &str) -> Result<Bundle, Fail
 
 /// Asks the nodes with the bundle's own credentials, which shows that those are current. Returns
 /// `None` if no member responds.
-async fn ask_cluster(addresses: Vec<String>, bundle: &Bundle) -> Result<Option<Cluster>, Failure> {
+async fn ask_cluster(
+    addresses: Vec<String>,
+    bundle: &Bundle,
+    args: &BundleArgs,
+) -> Result<Option<Cluster>, Failure> {
     let addresses =
         BTreeSet::from_iter(addresses.iter().map(|it| it.replacen("https:", "http:", 1)));
     let clients: Vec<NodeClient> =
@@ -183,8 +190,13 @@ async fn ask_cluster(addresses: Vec<String>, bundle: &Bundle) -> Result<Option<C
     let has_storage = |status: &StatusReply| {
         cluster.members.iter().any(|it| it.node == status.node && !it.witness)
     };
-    if let Some((_, client)) = of_members.iter().find(|(status, _)| has_storage(status)) {
-        cluster.shared_config = client.greet().await?.shared_config.into_iter().collect();
+    // A running member keeps its own paths.
+    let own = select_member(&cluster.members, args)?.map(|member| member.node);
+    let models = of_members.iter().filter(|(status, _)| has_storage(status));
+    if let Some((_, client)) = models.min_by_key(|(it, _)| (Some(it.node) != own, it.node)) {
+        let greeting = client.greet().await?;
+        cluster.shared_config = greeting.shared_config.into_iter().collect();
+        cluster.storage_config = greeting.storage_config.into_iter().collect();
     }
     Ok(Some(cluster))
 }
@@ -309,18 +321,51 @@ fn set_place(
     Ok(())
 }
 
-fn set_shared(config: &mut NodeConfig, shared: &[(String, String)]) {
+fn set_shared(config: &mut NodeConfig, shared: &BTreeMap<String, String>) {
     for (key, text) in shared {
         let is_of_storage = key.starts_with("storage.") || key.starts_with("backup.");
         let Ok(value) = text.parse::<toml::Value>() else { continue };
         if value.as_str() == Some("") || (is_of_storage && config.is_on("witness")) {
             continue;
         }
-        if key == "storage.url" && config.get(key).is_none() {
-            note(
-                "the bundle names the cluster's object storage; a new machine also needs its credentials, and storage.region if you set that",
-            );
-        }
         config.set(key, value);
+    }
+}
+
+/// Gives a node that is not a witness the cluster's `[storage]` and `[backup]`.
+fn set_storage(config: &mut NodeConfig, Cluster { shared_config, storage_config, .. }: &Cluster) {
+    if config.is_on("witness") {
+        return;
+    }
+    for (key, text) in storage_config {
+        match text.parse::<toml::Value>() {
+            Ok(value) => config.set(key, value),
+            Err(_) => config.remove(key),
+        }
+    }
+
+    // An earlier release shares the keys of `[backup]` only if it backs up to the storage.
+    let has_storage = config.get("storage.url").is_some();
+    if has_storage && storage_config.is_empty() && !shared_config.is_empty() {
+        if !shared_config.contains_key("backup.recipients") {
+            config.set("backup.storage", false);
+        }
+        note(
+            "the nodes are too old to report all of [storage] and [backup]; compare them on the new machine",
+        );
+    }
+
+    for key in ["storage.credentials_file", "backup.directory"] {
+        if config.get(key).is_some() {
+            note(&format!("the machine needs {}, the cluster's {key}", config.text(key)));
+        }
+    }
+    let needs_keys = config.text("storage.url").starts_with("s3:")
+        && config.get("storage.credentials_file").is_none()
+        && config.text("storage.credentials") != "instance";
+    if needs_keys {
+        note(
+            "the bundle names the cluster's object storage; the machine also needs its credentials",
+        );
     }
 }

@@ -16,7 +16,8 @@ const USER: &str = "atelier";
 /// Begins the name of a folder in the data directory that holds an earlier node's data.
 const SET_ASIDE: &str = "set-aside-";
 /// What a node keeps of its cluster in its data directory.
-const NODE_ENTRIES: [&str; 5] = ["log", "state", "artifacts", "models", "restore-under-way"];
+const NODE_ENTRIES: [&str; 6] =
+    ["log", "state", "artifacts", "artifacts.owners", "models", "restore-under-way"];
 /// The file there that names the member whose place the node takes.
 const REPLACES: &str = "replaces";
 

@@ -1,4 +1,4 @@
-//! Checks that the node has memory and disk space for a job.
+//! Checks that the node has memory for a job, and that the cluster has disk space.
 
 use super::Intake;
 use crate::archive::{check_star_in_advance, check_star_space};
@@ -52,10 +52,14 @@ impl Intake<'_> {
     ) -> Result<(), Status> {
         let cluster = state.free_space();
         if !cluster.is_minor(tenant) {
-            if let Some(CacheUsage { bytes, bytes_max, is_full: true }) = images {
+            // The reports of the others are older than what this node knows of itself.
+            let artifacts = &self.admission.artifacts;
+            if let Some(CacheUsage { bytes, bytes_max, is_full: true }) = images
+                && !artifacts.has_space_elsewhere(0)
+            {
                 return Err(image_store_full(shown(bytes, bytes_max), bytes_max));
             }
-            if self.admission.artifacts.is_at_reserve() {
+            if artifacts.is_at_reserve() && !artifacts.has_space_elsewhere(0) {
                 return Err(no_space(errors::disk_reserve_reached()));
             }
             // A witness has no store of its own.

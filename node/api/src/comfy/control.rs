@@ -6,7 +6,7 @@ use super::{Comfy, FINISHED, Scope, UNFINISHED};
 use crate::admission::deleted_job;
 use crate::jobs::DELETE_JOBS_MAX;
 use crate::messages::comfy as text;
-use crate::pools::names::first_job;
+use crate::pools::binding::first_job;
 use crate::{RequestContext, beside};
 use atelier_proto::client::v1 as wire;
 use atelier_state::lists::PhaseKind;

@@ -137,7 +137,8 @@ impl Comfy {
             }
         };
         let fetch = || async {
-            self.artifacts.fetch(file.digest).await.map_err(|error| match error {
+            let fetched = self.results.fetch_upload(context, context.tenant_of(""), file.digest);
+            fetched.await?.map_err(|error| match error {
                 FetchError::NotFound(_) => not_found(&upload.to_string()),
                 error => not_fetched(error),
             })

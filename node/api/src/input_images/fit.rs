@@ -94,9 +94,9 @@ impl Inputs {
         }
 
         // Storing an unchanged image again keeps it from being collected before the log names it.
-        source.image = self.keep(uploader, fitted.image).await?.digest;
+        source.image = self.keep_fitted(uploader, &source.image, fitted.image).await?.digest;
         if let Some(mask) = fitted.mask {
-            source.mask = self.keep(uploader, mask).await?.digest;
+            source.mask = self.keep_fitted(uploader, &source.mask, mask).await?.digest;
         }
         asked.source = Some(source);
         Ok(fitted.warnings)
@@ -121,7 +121,7 @@ impl Inputs {
         if of_result.is_none() {
             (asked.width, asked.height) = fitted.size;
         }
-        control.image = self.keep(uploader, fitted.image).await?.digest;
+        control.image = self.keep_fitted(uploader, &control.image, fitted.image).await?.digest;
         let renamed = |it| wire::Warning { field: "control_image".to_owned(), ..it };
         Ok(fitted.warnings.into_iter().map(renamed).collect())
     }

@@ -35,6 +35,16 @@ impl Inputs {
         uploader: &Uploader,
         png: Bytes,
     ) -> Result<wire::Artifact, Status> {
+        self.keep_fitted(uploader, "", png).await
+    }
+
+    /// Stores an image that was fitted from the one with the digest `original`, unless that is empty.
+    pub(crate) async fn keep_fitted(
+        &self,
+        uploader: &Uploader,
+        original: &str,
+        png: Bytes,
+    ) -> Result<wire::Artifact, Status> {
         let Uploader { tenant, accepted } = uploader;
         let mut faults = Vec::new();
         convert::check_name("tenant", tenant, &mut faults);
@@ -44,7 +54,7 @@ impl Inputs {
         let bytes = png.len() as u64;
         let kept = match !accepted.is_empty() && accepted.contains(&digest_of(&png).await) {
             true => self.artifacts.keep(png).await.map_err(UploadError::Keep),
-            false => self.artifacts.keep_upload(tenant, png).await,
+            false => self.artifacts.keep_fitted(tenant, original.parse().ok(), png).await,
         };
         let digest = kept.map_err(|error| not_stored(error, bytes))?.digest.to_string();
         Ok(wire::Artifact { digest, bytes, media_type: "image/png".to_owned() })

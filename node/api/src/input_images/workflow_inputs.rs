@@ -90,14 +90,21 @@ impl Inputs {
     ///
     /// # Errors
     /// NOT_FOUND alike for a file that has expired and for a wrong proof.
-    pub(crate) async fn renew_input(&self, tenant: &str, name: &InputName) -> Result<(), Status> {
+    pub(crate) async fn renew_input(
+        &self,
+        context: &RequestContext,
+        tenant: &str,
+        name: &InputName,
+    ) -> Result<(), Status> {
         let missing = || text::workflow_input_not_found(name).status(Code::NotFound);
         let digest: Digest = name.digest.parse().map_err(|_| missing())?;
         let _turn = self.requests.turn().await?;
-        let content = self.artifacts.fetch(digest).await.map_err(|error| match error {
-            FetchError::NotFound(_) => missing(),
-            error => not_fetched(error),
-        })?;
+        let content = self.results.fetch_upload(context, tenant, digest).await?.map_err(
+            |error| match error {
+                FetchError::NotFound(_) => missing(),
+                error => not_fetched(error),
+            },
+        )?;
         if self.proof_of(tenant, content.clone()).await? != name.proof {
             return Err(missing());
         }
@@ -105,7 +112,7 @@ impl Inputs {
             return self.keep_file(tenant, content).await.map(drop);
         }
         // The other copies are young, and a witness has none of its own.
-        if let Err(error) = self.artifacts.put(content).await {
+        if let Err(error) = self.artifacts.renew_upload(tenant, content).await {
             tracing::debug!(%digest, %error, "input not renewed on this node");
         }
         Ok(())

@@ -2,10 +2,15 @@
 //!
 //! The node derives a key for such a request, and another request may have the same one: an
 //! application forwards one `X-Request-Id` with all its calls. So a request claims its key on its
-//! node, and gives it up if it is cut off. Only a job whose key no node claims can be adopted.
+//! node, and gives it up if it is cut off. Only a job whose key no node claims can be adopted. In
+//! doubt the request gets a new job.
+//!
+//! A tenant's API keys share the keys that clients choose, so that a retry survives a rotation. If
+//! another API key has used one for another request, this request moves on to `KEY#1`, and so on.
 
 use super::key_lookup::{ANEW, PART, key_of};
 use super::{JobWaiter, Jobs, Keys};
+use crate::RequestContext;
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{Job, State};
@@ -15,8 +20,8 @@ use tonic::{Code, Status};
 
 /// How long after a job's acceptance a proxy may resend its request. It does so after 20 s.
 const RESEND_WITHIN: Duration = Duration::from_secs(60);
-/// How long a node may take to notice that a proxy has closed a connection.
-const CLOSE_NOTICED_WITHIN: Duration = Duration::from_millis(250);
+/// The API keys of a tenant that can use one idempotency key for different requests.
+const VARIANTS_MAX: usize = 64;
 /// How long a retry searches for a job to adopt.
 const SEARCH_MAX: Duration = Duration::from_secs(2);
 /// Precedes the random part of a key that replaces one which was taken.
@@ -30,7 +35,8 @@ pub enum KeyOrigin {
     Client,
     /// An id that only this request and its resends have.
     Unique,
-    /// An id that looks like those of the proxy files up to 0.3, which are unique.
+    /// The same as [`KeyOrigin::Ambiguous`].
+    #[doc(hidden)]
     LikelyUnique,
     /// An id that other requests may have too.
     Ambiguous,
@@ -43,6 +49,21 @@ pub struct Claim {
     origin: KeyOrigin,
     waits: bool,
     is_held: bool,
+    shared: Option<SharedKey>,
+}
+
+/// A client's key, which other API keys of its tenant may have used.
+struct SharedKey {
+    chosen: String,
+    tenant: String,
+    api_key: u64,
+    variant: usize,
+}
+
+impl SharedKey {
+    fn key(&self, variant: usize) -> String {
+        if variant == 0 { self.chosen.clone() } else { format!("{}#{variant}", self.chosen) }
+    }
 }
 
 impl Jobs {
@@ -57,7 +78,7 @@ impl Jobs {
         if is_held {
             self.awaited.lock().claim(&key);
         }
-        Claim { jobs: self.clone(), key, origin, waits, is_held }
+        Claim { jobs: self.clone(), key, origin, waits, is_held, shared: None }
     }
 
     /// Has a retry wait for one of the selected jobs whose request was cut off.
@@ -89,9 +110,33 @@ impl Claim {
         self.key.clone()
     }
 
+    /// Tells the claim who submits, and for which tenant unless that is empty. A client's key then
+    /// conflicts only with the requests of the same API key.
+    pub fn set_caller(&mut self, context: &RequestContext, tenant: &str) {
+        let Some(api_key) = context.principal.identity.key().map(|key| key.id) else { return };
+        if self.origin != KeyOrigin::Client || self.key.is_empty() {
+            return;
+        }
+        let tenant = context.tenant_of(tenant).to_owned();
+        let mut shared = SharedKey { chosen: self.key(), tenant, api_key, variant: 0 };
+
+        // An earlier variant may have expired before this API key's.
+        let state = self.jobs.replica.state();
+        let is_own =
+            |it: &usize| state.api_key_of(&shared.tenant, &shared.key(*it)) == Some(api_key);
+        shared.variant = (0..VARIANTS_MAX).find(is_own).unwrap_or(0);
+        self.key = shared.key(shared.variant);
+        self.shared = Some(shared);
+    }
+
     /// Returns whether the outcome of a submission is this request's. If it is not, the claim moves
-    /// to a new key, and the caller submits again. That happens at most once.
+    /// to a new key, and the caller submits again. That happens a bounded number of times.
     pub async fn accepts(&mut self, outcome: Result<&wire::SubmitReply, &Status>) -> bool {
+        if outcome.is_err_and(|status| status.code() == Code::AlreadyExists)
+            && self.try_next_variant().await
+        {
+            return false;
+        }
         if !self.is_held || self.origin == KeyOrigin::Unique {
             return true;
         }
@@ -123,33 +168,35 @@ impl Claim {
         }
     }
 
+    /// Moves on, if another API key has used the present key.
+    async fn try_next_variant(&mut self) -> bool {
+        let Some(shared) = self.shared.as_mut().filter(|it| it.variant + 1 < VARIANTS_MAX) else {
+            return false;
+        };
+
+        self.jobs.replica.catch_up_with_leader().await;
+        let user = self.jobs.replica.state().api_key_of(&shared.tenant, &self.key);
+        if user.is_none_or(|user| user == shared.api_key) {
+            return false;
+        }
+
+        shared.variant += 1;
+        self.key = shared.key(shared.variant);
+        true
+    }
+
     async fn may_adopt(&self, accepted: &wire::SubmitReply) -> bool {
         let jobs = &self.jobs;
         jobs.replica.catch_up_with_own_writes().await;
-        let state = jobs.replica.state();
-        let job = accepted.job_id.parse().ok().and_then(|id| state.job(id));
-        let age_ms =
-            job.map_or(0, |it| jobs.clock.wall_ms().saturating_sub(it.submit.submitted_ms));
-        let is_recent = Duration::from_millis(age_ms) < RESEND_WITHIN;
 
         // A node that has died cannot tell whether it answered, but these had no answer yet.
-        let awaited = job.filter(|_| self.waits).and_then(|job| unfinished_part(&state, job));
-        let (is_unanswered, key) = (awaited.is_some(), awaited.unwrap_or_else(|| self.key()));
-        drop(state);
-
-        let is_taken = || jobs.is_claimed(&key, usize::from(key == self.key));
-        if self.origin != KeyOrigin::LikelyUnique {
-            return is_unanswered && is_taken().await == Some(false);
-        }
-
-        if !is_unanswered && !is_recent {
-            return false;
-        }
-        if is_taken().await != Some(true) {
-            return true;
-        }
-        jobs.clock.sleep(CLOSE_NOTICED_WITHIN).await;
-        is_taken().await != Some(true)
+        let awaited = {
+            let state = jobs.replica.state();
+            let job = accepted.job_id.parse().ok().and_then(|id| state.job(id));
+            job.filter(|_| self.waits).and_then(|job| unfinished_part(&state, job))
+        };
+        let Some(key) = awaited else { return false };
+        jobs.is_claimed(&key, usize::from(key == self.key)).await == Some(false)
     }
 }
 

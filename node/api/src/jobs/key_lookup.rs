@@ -196,6 +196,17 @@ impl Jobs {
         self.replica.state().key_owner(tenant, key).is_some()
     }
 
+    /// Returns a tenant's request whose key begins with a prefix, also if its jobs were purged.
+    pub fn request_with_prefix(&self, tenant: &str, prefix: &str) -> Option<String> {
+        let state = self.replica.state();
+        state.first_key_with(tenant, prefix)?.split([ANEW, PART]).next().map(str::to_owned)
+    }
+
+    /// Whether every node finds a request by a key that ends with the digest of its body.
+    pub fn keys_may_name_bodies(&self) -> bool {
+        self.replica.state().features() >= features::RECORDED_FACTS
+    }
+
     /// Whether a request must use the key that releases up to 0.3 derive from its API key: it was
     /// used before, or a node of such a release may get the retry.
     pub fn needs_earlier_key(&self, tenant: &str, key: &str) -> bool {

@@ -256,3 +256,11 @@ impl Gateway {
         self.imports.import_text(text).await
     }
 }
+
+impl crate::services::Inputs {
+    /// Superseded by [`Self::put_preview_of`].
+    #[doc(hidden)]
+    pub async fn put_preview(&self, preview: Bytes, size: (u32, u32)) -> Option<Digest> {
+        self.put_preview_of(atelier_state::JobId(0), preview, size).await
+    }
+}

@@ -22,8 +22,8 @@ crate::message_catalog! {
         "the workflow names \"{original}\", but that upload is called {name}; put the name that \
          /upload/image returns into the workflow";
     pub(crate) upload_expired(name) =
-        "the upload \"{name}\" has made room for the tenant's newer ones; upload it again. An admin \
-         can raise uploads.tenant_mb_max";
+        "the upload \"{name}\" was erased, or has made room for the tenant's newer ones; upload it \
+         again. An admin can raise uploads.tenant_mb_max";
     pub(crate) file_only_downloadable(limit) =
         "the file has more than {limit} bytes, so it can only be downloaded; use a smaller one";
     pub(crate) mask_of_other_size(mask, image) =

@@ -116,5 +116,11 @@ crate::message_catalog! {
         "the upscale stretches {from} to {to}; use a factor to keep the aspect ratio";
     pub(crate) control_has_no_step() =
         "the ControlNet has no effect: no step that is run lies between control_start and control_end";
+    pub(crate) upload_name_is_text(input, node, name) =
+        "the input {input} of node {node} is text, so \"{name}\" there does not mean the upload of \
+         that name; to load the upload, name it in the loader's own input";
+    pub(crate) upload_overwritten(name) =
+        "the upload \"{name}\" was overwritten before any job had used its earlier content, and this \
+         job has the newest; give each file its own name, or set comfy.upload_names=content";
     pub(crate) lora_repeated(name) = "the LoRA {name} is named several times, and its weights add up";
 }

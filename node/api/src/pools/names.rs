@@ -1,49 +1,25 @@
-//! Gives uploads their names, and decides which files the names in a new workflow mean.
-//!
-//! A job stores its graph with the names that follow from the files' contents. So a later upload does
-//! not change it, and any worker can run it. A name that the tenant never used means a server's own file.
+//! Gives uploads their names, and finds the files that names stand for.
 
 use super::Pools;
 use super::file_path::{FilePath, counter_of, place_of_result};
 use crate::RequestContext;
 use crate::comfy::cache::Cache;
-use crate::messages::comfy as text;
 use crate::results::ResultFile;
-use atelier_engine::pool::workflow_of;
-use atelier_proto::client::v1 as wire;
 use atelier_state::file_names::{NameFile, NamedFile};
 use atelier_state::lists::PhaseKind;
 use atelier_state::pools::PoolChange;
-use atelier_state::{Command, Job, State, features};
-use atelier_workflow::{INPUT_FILES_MAX, InputName, Request, WorkflowError, is_model_file};
+use atelier_state::{State, features};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::time::Duration;
-use tonic::{Code, Status};
+use tonic::Status;
 
-/// Parts of the names of inputs that hold text, and never a file that is read.
-const TEXT_WORDS: [&str; 7] = ["text", "prompt", "string", "value", "caption", "prefix", "suffix"];
-/// Inputs that name a file even without an extension.
-const FILE_INPUTS: [&str; 4] = ["image", "mask", "audio", "video"];
-/// How long an upload's own name is refused below feature level 26.
-const RENAMED_MAX: Duration = Duration::from_secs(600);
-
-/// The stored name of each file that a graph names otherwise.
-pub(super) type Resolved = BTreeMap<String, String>;
 /// Below feature level 26: the given name and the time of this node's uploads, by tenant and own name.
 pub(super) type Renamed = Cache<(String, String), (String, Duration), { 1024 * 1024 }>;
 
-/// A string input that may name an upload or a result.
-pub(super) struct FileInput {
-    pub(super) node: String,
-    pub(super) input: String,
-    pub(super) text: String,
-    path: FilePath,
-}
-
 impl Pools {
     /// Stores an upload for the caller's tenant. Returns its path, which has a number if it may not
-    /// `overwrite` another file. Until all nodes are upgraded, its name follows from its content.
+    /// `overwrite` another file. Its name follows from its content if the settings say so, and until
+    /// all nodes are upgraded.
     pub(crate) async fn put_named_input(
         &self,
         context: &RequestContext,
@@ -53,6 +29,8 @@ impl Pools {
     ) -> Result<FilePath, Status> {
         let tenant = context.tenant_of("");
         let input = self.inputs.put_input(context, "", &wanted.name, content).await?;
+        let by_content =
+            FilePath { kind: "input", subfolder: String::new(), name: input.name.clone() };
         self.replica.know_the_newest(context.deadline).await?;
         if self.replica.state().features() < features::RESILIENCE {
             let bytes = 2 * (tenant.len() + wanted.name.len()) + input.name.len();
@@ -61,7 +39,7 @@ impl Pools {
                 (input.name.clone(), self.clock.now()),
                 bytes,
             );
-            return Ok(FilePath { kind: "input", subfolder: String::new(), name: input.name });
+            return Ok(by_content);
         }
 
         let is_own = |file: &NamedFile| file.input == input.name;
@@ -81,97 +59,12 @@ impl Pools {
 
             // Another upload may have taken the name meanwhile. It then counts as the later one.
             if overwrite || named(&self.replica.state(), tenant, &path).is_some_and(is_own) {
-                return Ok(path);
+                return Ok(if state.settings().names_uploads_by_content() {
+                    by_content
+                } else {
+                    path
+                });
             }
-        }
-    }
-
-    /// Finds the files that a request names. A retry keeps the files of its first job.
-    pub(super) async fn resolve_names(
-        &self,
-        context: &RequestContext,
-        job: &wire::SubmitRequest,
-        request: &Request,
-    ) -> Result<Resolved, Status> {
-        let paths =
-            BTreeMap::from_iter(file_inputs(request).into_iter().map(|it| (it.text, it.path)));
-        if paths.is_empty() {
-            return Ok(Resolved::new());
-        }
-
-        // Another node may just have taken an upload.
-        self.replica.know_the_newest(context.deadline).await?;
-        let state = self.replica.state();
-        if let Some(first) = first_workflow(&state, job) {
-            let input = |it: wire::ResolvedName| {
-                Some((it.name, first.inputs.get(it.input as usize)?.clone()))
-            };
-            return Ok(first.resolved.iter().cloned().filter_map(input).collect());
-        }
-
-        let given = request.graph.input_files();
-        let mut resolved = Resolved::new();
-        for (text, path) in paths {
-            if let Some(input) = self.resolve(context, &state, &job.tenant, &path).await? {
-                resolved.insert(text, input);
-            } else if let Some((name, at)) = self.renamed.get(&(job.tenant.clone(), path.name))
-                && self.clock.now().saturating_sub(at) < RENAMED_MAX
-                && !given.iter().any(|it| it.to_string() == name)
-            {
-                // A server would load its own older file of that name, and succeed.
-                return Err(text::upload_name_ignored(text, name).status(Code::InvalidArgument));
-            }
-
-            // Equal files count once elsewhere, so the names are counted here.
-            if resolved.len() > INPUT_FILES_MAX {
-                let error = WorkflowError::TooLarge { what: "input files", limit: INPUT_FILES_MAX };
-                return Err(super::submit::invalid(error));
-            }
-        }
-        Ok(resolved)
-    }
-
-    async fn resolve(
-        &self,
-        context: &RequestContext,
-        state: &State,
-        tenant: &str,
-        path: &FilePath,
-    ) -> Result<Option<String>, Status> {
-        if let Some(file) = named(state, tenant, path) {
-            if file.input.is_empty() {
-                return Err(text::upload_expired(path.key()).status(Code::NotFound));
-            }
-            self.renew_name(context, state, tenant, path, file).await;
-            return Ok(Some(file.input.clone()));
-        }
-
-        let result = self.result_named(state, tenant, &path.name).await?;
-        let Some(result) = result.filter(|_| path.kind != "input") else { return Ok(None) };
-        let content = self.results.read_whole(context, &result).await?;
-        Ok(Some(self.inputs.put_input(context, tenant, &path.name, content).await?.name))
-    }
-
-    /// Keeps a name that is in use from expiring. Most uses need no entry in the log for that.
-    async fn renew_name(
-        &self,
-        context: &RequestContext,
-        state: &State,
-        tenant: &str,
-        path: &FilePath,
-        file: &NamedFile,
-    ) {
-        let Some(names) = state.file_names(tenant) else { return };
-        let newer = names.values().filter(|it| it.used > file.used).count();
-        let stored = names.values().filter(|it| it.bytes > 0).count();
-        if 4 * newer < stored {
-            return;
-        }
-
-        let order = NameFile::new(tenant.into(), path.key(), file.input.clone(), file.bytes);
-        let command = Command::pools(PoolChange::NameFile(order));
-        if let Err(error) = self.replica.propose(command, context.deadline, "the name").await {
-            tracing::debug!(%error, "the name of an upload was not renewed");
         }
     }
 
@@ -199,43 +92,5 @@ impl Pools {
 
 /// Returns what a tenant's name stands for.
 pub(crate) fn named<'a>(state: &'a State, tenant: &str, path: &FilePath) -> Option<&'a NamedFile> {
-    state.file_names(tenant)?.get(path.key().as_str())
-}
-
-/// Lists the inputs that may name a file. It needs no catalog, so that a retry finds the same ones.
-pub(super) fn file_inputs(request: &Request) -> Vec<FileInput> {
-    let (last_nodes, mut found) = (request.graph.last_nodes(), Vec::new());
-    for node in request.graph.nodes() {
-        for (input, text) in node.strings() {
-            let is_text =
-                TEXT_WORDS.iter().any(|word| input.contains(word)) && !input.contains("texture");
-            let is_model = input.ends_with("_name") && is_model_file(&text);
-            let is_saved_as = last_nodes.contains(&node.id) && input.ends_with("name");
-            let is_file = text.contains('.') || FILE_INPUTS.contains(&input);
-            if !is_file || is_text || is_model || is_saved_as || InputName::parse(&text).is_some() {
-                continue;
-            }
-            if let Some(path) = FilePath::parse(&text, "input") {
-                found.push(FileInput {
-                    node: node.id.clone(),
-                    input: input.to_owned(),
-                    text,
-                    path,
-                });
-            }
-        }
-    }
-    found
-}
-
-/// Returns the job that a request repeats.
-pub(crate) fn first_job<'a>(state: &'a State, job: &wire::SubmitRequest) -> Option<&'a Job> {
-    let by_key = || state.job(state.key_owner(&job.tenant, &job.idempotency_key)?);
-    let first = job.job_id.parse().ok().and_then(|id| state.job(id)).or_else(by_key)?;
-    (*first.submit.tenant == *job.tenant).then_some(first)
-}
-
-pub(super) fn first_workflow(state: &State, job: &wire::SubmitRequest) -> Option<wire::Workflow> {
-    let submit = &first_job(state, job)?.submit;
-    workflow_of(&submit.kind, &submit.parameters)
+    state.named_file(tenant, &path.key())
 }

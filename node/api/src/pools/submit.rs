@@ -4,7 +4,7 @@
 //! state and never proposed: if its first job were purged meanwhile, it would be accepted as a new
 //! job whose inputs nobody has checked.
 
-use super::names::{Resolved, file_inputs, first_workflow};
+use super::binding::{Binding, first_workflow};
 use super::{Pools, admitting_pool, default_pool};
 use crate::admission::Admitted;
 use crate::convert::{self, NewJob};
@@ -18,7 +18,6 @@ use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
 use atelier_state::lists::PhaseKind;
 use atelier_state::{Digest, LogIndex, Refusal, Reply, State, Submit, features};
-use atelier_workflow::json::raw;
 use atelier_workflow::{INPUT_FILES_MAX, InputName, Request, WorkflowError};
 use bytes::Bytes;
 use prost::Message;
@@ -105,12 +104,15 @@ impl Pools {
         job.tenant = context.tenant_of(&job.tenant).to_owned();
         let warnings = warnings_of(&job, &request);
         job.warnings.extend(warnings);
-        let resolved = self.resolve_names(context, &job, &request).await?;
+        let mut binding = self.bind_names(context, &job, pool, &request).await?;
+        job.warnings.append(&mut binding.warnings);
+        let used = std::mem::take(&mut binding.used);
+
         // A retry has the parameters of its first job, which an older release may have accepted.
         let state = self.replica.state();
         let has_models = first_workflow(&state, &job)
             .map_or(state.features() >= features::RESILIENCE, |first| first.models != 0);
-        let read = move || Ok(Workflow::of(request, &resolved, has_models));
+        let read = move || Ok(Workflow::of(request, &binding, has_models));
         let workflow = self.requests.beside(read).await?.map_err(invalid)?;
         let job = convert::new_workflow(job, workflow.parameters.clone(), context)?;
 
@@ -122,7 +124,11 @@ impl Pools {
         drop(workflow);
 
         match prepared? {
-            Prepared::New(job) => self.admission.propose(context, *job, begun).await,
+            Prepared::New(job) => {
+                let accepted = self.admission.propose(context, *job, begun).await?;
+                self.note_uses(context, used).await;
+                Ok(accepted)
+            }
             Prepared::Repeat(at, reply) => {
                 self.admission.accepted(context, (at, reply), keep).await
             }
@@ -182,7 +188,7 @@ impl Pools {
         self.check_classes(&pool, workflow).await?;
 
         for name in &workflow.inputs {
-            self.inputs.renew_input(&tenant, name).await?;
+            self.inputs.renew_input(context, &tenant, name).await?;
         }
         self.inputs.keep(&Uploader::of(&tenant), workflow.stored.clone()).await?;
         Ok(Prepared::New(Box::new(admitted)))
@@ -209,15 +215,10 @@ impl Pools {
 impl Workflow {
     fn of(
         mut request: Request,
-        resolved: &Resolved,
+        binding: &Binding,
         has_models: bool,
     ) -> Result<Workflow, WorkflowError> {
-        for place in file_inputs(&request) {
-            if let Some(name) = resolved.get(&place.text) {
-                let inputs = request.graph.inputs_mut(&place.node).expect("it is a node");
-                inputs.insert(&place.input, raw(name));
-            }
-        }
+        binding.apply(&mut request.graph);
 
         let (nodes, inputs) = (request.graph.nodes(), request.graph.input_files());
         if inputs.len() > INPUT_FILES_MAX {
@@ -225,7 +226,7 @@ impl Workflow {
         }
 
         let names = Vec::from_iter(inputs.iter().map(InputName::to_string));
-        let resolved = resolved.iter().filter_map(|(name, input)| {
+        let resolved = binding.files.iter().filter_map(|(name, input)| {
             let input = names.iter().position(|it| it == input)? as u32;
             Some(wire::ResolvedName { name: name.clone(), input })
         });

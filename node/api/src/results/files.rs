@@ -1,9 +1,9 @@
 //! Reads the files of a workflow's result, which may be [packed](atelier_workflow::packing).
 
 use super::{CHUNK_BYTES, Results};
-use crate::RequestContext;
 use crate::comfy::cache::Cache;
 use crate::messages::{comfy as text, errors};
+use crate::{RequestContext, convert};
 use atelier_artifacts::ARTIFACT_BYTES_MAX;
 use atelier_state::Job;
 use atelier_workflow::Manifest;
@@ -114,6 +114,7 @@ impl Results {
     }
 
     async fn part(&self, context: &RequestContext, digest: &String) -> Result<Bytes, Status> {
+        self.check_not_erased(context, convert::digest(digest)?).await?;
         let cell = self.parts.get(digest).unwrap_or_default();
         self.parts.insert(digest.clone(), cell.clone(), PART_BYTES as usize);
         cell.get_or_try_init(|| self.read_artifact(context, digest)).await.cloned()

@@ -83,8 +83,11 @@ impl Results {
         context: &RequestContext,
         workflow: &wire::Workflow,
     ) -> Result<Bytes, Status> {
+        let digest = convert::digest(&workflow.request)?;
+        self.check_not_erased(context, digest).await?;
+
         // Access by digest would search all jobs for one that names it.
-        match self.artifacts.fetch(convert::digest(&workflow.request)?).await {
+        match self.artifacts.fetch(digest).await {
             Ok(request) => Ok(request),
             Err(_) => self.read_artifact(context, &workflow.request).await,
         }

@@ -1,13 +1,44 @@
-//! Reads an image only for a caller that may see it.
+//! Reads a file only for a caller that may see it, and never while its erasure waits.
 
 use super::Results;
 use crate::auth::tenancy::{is_visible_result, sees_everything};
+use crate::error::not_fetched;
 use crate::{RequestContext, beside};
-use atelier_artifacts::FetchError;
 use atelier_artifacts::inventory::files_of;
-use atelier_state::Digest;
+use atelier_artifacts::{FetchError, Ownership};
+use atelier_auth::Identity;
+use atelier_state::{Digest, Job, features};
 use bytes::Bytes;
 use tonic::Status;
+
+/// Whose files a read may return.
+#[derive(Clone)]
+enum Viewer {
+    Caller(Identity),
+    Tenant(String),
+}
+
+/// Whose jobs or names refer to a file.
+#[derive(Clone, Copy, PartialEq)]
+enum Use {
+    None,
+    Foreign,
+    /// A job that the viewer sees, and that no erasure covers.
+    Visible,
+}
+
+impl Viewer {
+    fn of(context: &RequestContext) -> Viewer {
+        Viewer::Caller(context.principal.identity.clone())
+    }
+
+    fn sees(&self, tenant: &str) -> bool {
+        match self {
+            Viewer::Caller(identity) => identity.sees(tenant),
+            Viewer::Tenant(own) => own == tenant,
+        }
+    }
+}
 
 impl Results {
     /// Fetches an image that the caller may see from a node, or after its job's purge from the archive.
@@ -17,6 +48,10 @@ impl Results {
         image: Digest,
     ) -> Result<Result<Bytes, FetchError>, Status> {
         let identity = &context.principal.identity;
+        if self.is_being_erased(context, &Viewer::of(context), image).await? {
+            return Ok(Err(FetchError::NotFound(image)));
+        }
+
         let fetched = self.fetch_visible(context, image).await?;
         if matches!(fetched, Err(FetchError::NotFound(_) | FetchError::Unavailable { .. }))
             && !is_visible_result(&self.replica.state(), identity, image)
@@ -27,19 +62,85 @@ impl Results {
         Ok(fetched)
     }
 
-    /// Whether an erasure is about to delete a file, which no other job of the caller needs.
-    pub(super) async fn is_being_erased(
+    /// Fetches a file that a tenant has uploaded. Any other is [`FetchError::NotFound`], whether or
+    /// not another tenant has it.
+    ///
+    /// # Errors
+    /// UNAVAILABLE if this node cannot catch up to find out whose it is.
+    pub(crate) async fn fetch_upload(
+        &self,
+        context: &RequestContext,
+        tenant: &str,
+        digest: Digest,
+    ) -> Result<Result<Bytes, FetchError>, Status> {
+        let viewer = Viewer::Tenant(tenant.to_owned());
+        if self.is_being_erased(context, &viewer, digest).await? {
+            return Ok(Err(FetchError::NotFound(digest)));
+        }
+
+        // An older node records no owner of an upload.
+        let is_known = {
+            let state = self.replica.state();
+            let mut named = state.file_names(tenant).into_iter().flatten();
+            state.features() < features::RECORDED_FACTS
+                || named.any(|(_, it)| it.digest() == Some(digest))
+        };
+        let ownership = match is_known {
+            true => Ownership::Uploaded,
+            false => self.artifacts.ownership(digest, |owner| owner == tenant).await,
+        };
+
+        let is_own = ownership == Ownership::Uploaded
+            || match self.use_of(context, viewer, digest).await? {
+                Use::Visible => true,
+                Use::Foreign => false,
+                // It was uploaded just before the upgrade.
+                Use::None => ownership == Ownership::Unrecorded,
+            };
+        Ok(match ownership {
+            _ if is_own => self.artifacts.fetch(digest).await,
+            Ownership::Unknown => Err(FetchError::Unavailable { digest, silent: 1 }),
+            _ => Err(FetchError::NotFound(digest)),
+        })
+    }
+
+    /// Fails if an erasure is about to delete a file. Reads that bypass the other functions of this
+    /// module, such as those of a cache, call it.
+    pub(super) async fn check_not_erased(
         &self,
         context: &RequestContext,
         digest: Digest,
+    ) -> Result<(), Status> {
+        match self.is_being_erased(context, &Viewer::of(context), digest).await? {
+            true => Err(not_fetched(FetchError::NotFound(digest))),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether an erasure covers a file, and the viewer has no other job or later upload with it.
+    async fn is_being_erased(
+        &self,
+        context: &RequestContext,
+        viewer: &Viewer,
+        digest: Digest,
     ) -> Result<bool, Status> {
-        let (state, identity) = (self.replica.state(), &context.principal.identity);
-        let mut erasures = state.cluster().erasures.iter();
-        let is_listed =
-            erasures.any(|(scope, it)| identity.sees(&scope.tenant) && it.files.contains(&digest));
-        Ok(is_listed
-            && !is_visible_result(&state, identity, digest)
-            && !self.is_named_by_visible_job(context, digest).await?)
+        let is_listed = {
+            let state = self.replica.state();
+            let erasures = state.cluster().erasures.iter();
+            let mut erasures = erasures.filter(|(scope, _)| viewer.sees(&scope.tenant)).peekable();
+            let is_served = |job: &Job| viewer.sees(&job.submit.tenant) && !state.is_erased(job);
+            if erasures.peek().is_none() || state.artifact_jobs(digest).any(is_served) {
+                return Ok(false);
+            }
+            erasures.any(|(_, erasure)| erasure.files.contains(&digest))
+        };
+
+        let is_covered = match self.artifacts.ownership(digest, |it| viewer.sees(it)).await {
+            Ownership::Uploaded => false,
+            Ownership::Erased => true,
+            _ => is_listed,
+        };
+        Ok(is_covered && self.use_of(context, viewer.clone(), digest).await? != Use::Visible)
     }
 
     /// Fetches an artifact that the caller's tenant has uploaded or that one of its jobs names.
@@ -65,26 +166,34 @@ impl Results {
             Err(FetchError::Unavailable { .. }) => true,
             Err(FetchError::NotFound(_) | FetchError::Archive { .. }) => false,
         };
-        if is_visible || self.is_named_by_visible_job(context, digest).await? {
+        if is_visible || self.use_of(context, Viewer::of(context), digest).await? == Use::Visible {
             return Ok(fetched);
         }
         Ok(Err(FetchError::NotFound(digest)))
     }
 
     /// Inputs and partial results have no index, so this walks the jobs, under the limit for lists.
-    async fn is_named_by_visible_job(
+    async fn use_of(
         &self,
         context: &RequestContext,
+        viewer: Viewer,
         digest: Digest,
-    ) -> Result<bool, Status> {
+    ) -> Result<Use, Status> {
         // The client may have learned the digest from a node that is ahead of this one.
         self.replica.freshen(context).await?;
         let turn = self.requests.reading.lists.of(&context.principal.client).wait().await;
-        let (state, identity) = (self.replica.state(), context.principal.identity.clone());
+        let state = self.replica.state();
         beside(move || {
             let _turn = turn;
-            let mut visible = state.jobs().filter(|(_, job)| identity.sees(&job.submit.tenant));
-            visible.any(|(_, job)| files_of(job).contains(&digest))
+            let is_named = state.named_digests().any(|named| named == digest);
+            let mut found = if is_named { Use::Foreign } else { Use::None };
+            for (_, job) in state.jobs().filter(|(_, job)| files_of(job).contains(&digest)) {
+                if viewer.sees(&job.submit.tenant) && !state.is_erased(job) {
+                    return Use::Visible;
+                }
+                found = Use::Foreign;
+            }
+            found
         })
         .await
     }

@@ -53,6 +53,7 @@ impl Submissions {
         mut request: GenerateRequest,
         claim: &mut Claim,
     ) -> Result<wire::SubmitReply, Status> {
+        claim.set_caller(context, &request.job.tenant);
         loop {
             request.job.idempotency_key = claim.key();
             let outcome = self.submit_images(context, request.clone()).await;

@@ -30,6 +30,7 @@ impl Submissions {
             }
 
             let job = visible_job(&view.state, &context.principal.identity, failed)
+                .filter(|job| !view.state.is_erased(job))
                 .ok_or_else(|| not_found(failed))?;
             if job.submit.is_transient() {
                 return Err(errors::served_not_retried(failed).status(Code::FailedPrecondition));

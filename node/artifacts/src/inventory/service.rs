@@ -62,7 +62,7 @@ impl Artifacts {
     }
 
     /// Sends a question to a member, which may be this node.
-    pub(super) async fn ask(
+    pub(crate) async fn ask(
         &self,
         node: NodeId,
         request: FindArtifactsRequest,
@@ -82,7 +82,7 @@ impl Artifacts {
     }
 
     async fn answer(&self, request: FindArtifactsRequest) -> Result<FindArtifactsReply, Status> {
-        let FindArtifactsRequest { cluster, digests, files, pinned_at, verify } = request;
+        let FindArtifactsRequest { cluster, digests, files, pinned_at, verify, owners } = request;
         if cluster != self.settings.cluster {
             return Err(Status::permission_denied("this node belongs to another cluster"));
         }
@@ -98,6 +98,10 @@ impl Artifacts {
         let mut reply = FindArtifactsReply::default();
         match pinned_at {
             Some(index) => reply.pinned = self.pinned_here(&digests, LogIndex(index)).await,
+            None if owners && let Some(digest) = digests.first() => {
+                let records = self.parts.shelf.owners(*digest).await;
+                reply.owners.extend(records.map_err(|it| Status::internal(it.to_string()))?);
+            }
             None if verify => {
                 for digest in digests {
                     reply.stored.push(matches!(self.parts.shelf.get(digest).await, Ok(Some(_))));

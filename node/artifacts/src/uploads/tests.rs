@@ -10,8 +10,10 @@ use atelier_ports::blob_store::MemoryShelf;
 use atelier_ports::testing::TickingClock;
 use atelier_ports::view::View;
 use atelier_proto::client::v1::{Source, TextToImage};
+use atelier_state::erasure::{ErasureStep, Scope};
 use atelier_state::{
-    ArtifactRef, Assign, Command, Complete, JobId, LogIndex, NodeId, RegisterNode, Reply, Submit,
+    ArtifactRef, Assign, Author, Command, Complete, JobId, LogIndex, NodeId, RaiseFeatures,
+    RegisterNode, Reply, Submit,
 };
 use tokio::sync::watch;
 
@@ -171,8 +173,43 @@ async fn copies_from_other_nodes_count_and_have_a_limit() {
     let mut stored = Vec::new();
     for number in 0..5 {
         let digest = crate::digest_of(&image(number)).await;
-        stored.push(node.artifacts.put_upload_as("a", digest, image(number)).await.is_ok());
+        stored.push(node.artifacts.put_copy(digest, image(number), &[], Some("a")).await.is_ok());
     }
     assert_eq!(stored, [true, true, true, false, false]);
     assert!(matches!(node.upload("a", 9).await, Err(UploadError::TenantFull { .. })));
+}
+
+#[tokio::test]
+async fn an_unused_upload_counts_across_a_restart() {
+    let mut node = Node::new();
+    for number in [1, 2] {
+        node.upload("a", number).await.expect("stored");
+    }
+
+    node.artifacts = open(&node.parts);
+    node.artifacts.evict().await.expect("it measures the store");
+
+    assert!(matches!(node.upload("a", 3).await, Err(UploadError::TenantFull { .. })));
+}
+
+#[tokio::test]
+async fn a_tenant_at_its_limit_is_refused_also_a_file_that_another_has() {
+    let node = Node::new();
+    for (tenant, number) in [("a", 1), ("a", 2), ("b", 3)] {
+        node.upload(tenant, number).await.expect("stored");
+    }
+
+    assert_eq!(node.upload("a", 3).await, node.upload("a", 4).await);
+}
+
+#[tokio::test]
+async fn a_copy_that_arrives_during_its_erasure_is_refused() {
+    let node = Node::new();
+    node.apply(&Command::RaiseFeatures(RaiseFeatures { level: features::RECORDED_FACTS }));
+    let records = [node.artifacts.uploaded_by("a").encode()];
+    node.apply(&Command::erase(&Scope::new("a", None), ErasureStep::Begin(0, Author::default())));
+
+    let digest = crate::digest_of(&image(1)).await;
+    assert!(node.artifacts.put_copy(digest, image(1), &records, None).await.is_err());
+    assert_eq!(node.parts.shelf.list().await, Ok(Vec::new()));
 }

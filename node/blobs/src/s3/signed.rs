@@ -190,6 +190,12 @@ impl Signed {
         Ok(self.get("?lifecycle=").await?.split("<Rule>").any(applies))
     }
 
+    /// Whether the bucket has versioning, or has had it: a suspended one keeps its old versions.
+    pub(super) async fn has_versioning(&self) -> Result<bool, Failure> {
+        let xml = self.get("?versioning=").await?;
+        Ok(matches!(element(&xml, "Status"), Some("Enabled" | "Suspended")))
+    }
+
     async fn get(&self, query: &str) -> Result<String, Failure> {
         text_of(self.send(HttpRequest::new(Bytes::new().into()), query).await?).await
     }

@@ -3,6 +3,8 @@
 //! The state notes when a back-off ends by the wall clock of whoever recorded the failure. Clocks
 //! of peers differ, so a job is also let go once this leader has watched it wait for as long as the
 //! back-off was to take: a wrong clock delays a retry and never holds it back for ever.
+//!
+//! A job whose result is known not to fit stays in its backoff.
 
 use super::Moment;
 use atelier_ports::view::View;
@@ -32,7 +34,7 @@ impl Backoff {
     pub fn decide(&mut self, at: Moment, view: &View) -> Option<Command> {
         let mut due: Vec<JobId> = view
             .state
-            .delayed()
+            .delayed_with_space()
             .take_while(|(_, retry_at_ms)| *retry_at_ms <= at.wall_ms)
             .take(RELEASE_JOBS_MAX)
             .map(|(job, _)| job)
@@ -47,7 +49,7 @@ impl Backoff {
 
     /// How long until the earliest back-off is over; none when no job waits for that.
     pub fn next(at: Moment, view: &View) -> Option<Duration> {
-        let (_, retry_at_ms) = view.state.delayed().next()?;
+        let (_, retry_at_ms) = view.state.delayed_with_space().next()?;
         Some(Duration::from_millis(retry_at_ms.saturating_sub(at.wall_ms)))
     }
 
@@ -59,7 +61,7 @@ impl Backoff {
         self.looked = Some(now);
         let mut watched = BTreeMap::new();
         let mut overdue = Vec::new();
-        for (id, retry_at_ms) in view.state.delayed().take(WATCHED_MAX) {
+        for (id, retry_at_ms) in view.state.delayed_with_space().take(WATCHED_MAX) {
             let since = self.watched.get(&(id, retry_at_ms)).copied().unwrap_or(now);
             watched.insert((id, retry_at_ms), since);
             let delay = view.state.job(id).map_or(Duration::ZERO, |job| delay_of(&view.state, job));

@@ -11,6 +11,8 @@ mod fetch;
 mod run;
 mod store;
 
+pub(super) use store::storage_error;
+
 use super::checkpointer::Checkpointer;
 use super::delivery::PoolDelivery;
 use super::health::{Fitness, Health};
@@ -31,7 +33,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// The pause before a report that did not reach the log is proposed again.
-const RETRY: Duration = Duration::from_millis(200);
+pub(super) const RETRY: Duration = Duration::from_millis(200);
 /// How long a slot stays empty after its worker has failed a job through its own fault.
 const SICK_REST: Duration = Duration::from_secs(5);
 /// The wait for a report's reply after the lease has ended, because that report may have ended it.
@@ -116,12 +118,7 @@ impl Attempt<'_> {
         let Attempt { parts, job, .. } = self;
         let (mut checkpointer, checkpoints) = Checkpointer::new(parts, job);
         let (committed, is_committed) = watch::channel(false);
-        let delivery = PoolDelivery::new(
-            parts.link.clone(),
-            parts.uploads.clone(),
-            self.lease(),
-            is_committed,
-        );
+        let delivery = PoolDelivery::new(parts, self.lease(), is_committed);
 
         let sinks = run::Sinks { checkpoints, delivery: delivery.clone(), trace };
         let generated = match self.fetch(&mut checkpointer).await {

@@ -1,20 +1,28 @@
 //! Stores the result of a pool's job, of which the engine may hand over some files early.
 
+use super::attempt::{AttemptParts, RETRY, storage_error};
 use super::uploads::{Stored, Uploads};
 use super::{LeaseKey, Link, labels};
-use atelier_artifacts::KeepError;
+use crate::proposer::ProposeFailure;
 use atelier_engine::port::{Delivery, Engine, EngineError, EngineEvent, Output, Work, WorkError};
-use atelier_state::ArtifactRef;
+use atelier_ports::Clock;
+use atelier_state::space::SpaceClaim;
+use atelier_state::{ArtifactRef, Command, Refusal, Reply, features};
 use futures_util::future::{BoxFuture, ready};
 use std::sync::Arc;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+/// A smaller result needs no reservation: the nodes leave that much out of their reports.
+const RESERVED_BYTES_MIN: u64 = 4 << 20;
+
 /// The result of one attempt.
 pub(super) struct PoolDelivery {
     link: Arc<dyn Link>,
     uploads: Arc<Uploads>,
+    clock: Arc<dyn Clock>,
     lease: LeaseKey,
+    reserved_bytes: Mutex<u64>,
     early: Mutex<Vec<Stored>>,
     is_committed: watch::Receiver<bool>,
 }
@@ -22,18 +30,42 @@ pub(super) struct PoolDelivery {
 impl PoolDelivery {
     /// The attempt ends by dropping the sender of `is_committed`.
     pub(super) fn new(
-        link: Arc<dyn Link>,
-        uploads: Arc<Uploads>,
+        parts: &AttemptParts,
         lease: LeaseKey,
         is_committed: watch::Receiver<bool>,
     ) -> Arc<PoolDelivery> {
-        Arc::new(PoolDelivery { link, uploads, lease, early: Mutex::default(), is_committed })
+        Arc::new(PoolDelivery {
+            link: parts.link.clone(),
+            uploads: parts.uploads.clone(),
+            clock: parts.clock.clone(),
+            lease,
+            reserved_bytes: Mutex::default(),
+            early: Mutex::default(),
+            is_committed,
+        })
     }
 
     /// Stores the outputs that the engine has returned, and returns all artifacts in their order.
-    pub(super) async fn finish(&self, last: Vec<Output>) -> Result<Vec<ArtifactRef>, KeepError> {
+    pub(super) async fn finish(&self, last: Vec<Output>) -> Result<Vec<ArtifactRef>, WorkError> {
+        self.reserve(last.iter().map(|file| file.data.len() as u64).sum()).await?;
+
         let early = std::mem::take(&mut *self.early.lock().await);
-        self.uploads.store_result(self.lease, early, last).await
+        let stored = self.uploads.store_result(self.lease, early, last).await;
+        stored.map_err(|error| storage_error(&error))
+    }
+
+    /// Returns whether the log grants a claim. The attempt's end cancels the wait for that.
+    async fn claim(&self, claim: SpaceClaim) -> bool {
+        let (job, token) = self.lease;
+        loop {
+            match self.link.propose(Command::ClaimSpace(job, token, claim)).await {
+                // After any other refusal the lease has ended, and nothing can be stored for it.
+                Ok((_, reply)) => return reply != Reply::Refused(Refusal::NoSpace),
+                Err(ProposeFailure::Refused(_) | ProposeFailure::Stopped(_)) => return true,
+                Err(error) => tracing::debug!(%error, "the space is not reserved yet; retrying"),
+            }
+            self.clock.sleep(RETRY).await;
+        }
     }
 }
 
@@ -42,6 +74,26 @@ impl Delivery for PoolDelivery {
         Box::pin(async move {
             labels::apply(&*self.link, &mut file).await;
             file
+        })
+    }
+
+    fn reserve(&self, bytes: u64) -> BoxFuture<'_, Result<(), WorkError>> {
+        Box::pin(async move {
+            let mut reserved_bytes = self.reserved_bytes.lock().await;
+            let has_level = self.link.part(&[]).features >= features::RECORDED_FACTS;
+            if !has_level || bytes < *reserved_bytes + RESERVED_BYTES_MIN {
+                return Ok(());
+            }
+            if self.claim(SpaceClaim::Reserve(bytes)).await {
+                *reserved_bytes = bytes;
+                return Ok(());
+            }
+
+            self.claim(SpaceClaim::Await(bytes)).await;
+            Err(WorkError::storage(format!(
+                "no node has space for the result of {} MB; delete finished jobs, or add disk space",
+                bytes.div_ceil(1_000_000)
+            )))
         })
     }
 

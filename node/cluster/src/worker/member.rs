@@ -122,7 +122,7 @@ impl Link for MemberLink {
         lease: Option<LeaseKey>,
         data: Bytes,
     ) -> BoxFuture<'_, Result<Kept, KeepError>> {
-        Box::pin(self.artifacts.keep_result(lease.map(|(job, _)| job), data))
+        Box::pin(self.artifacts.keep_output(lease, data))
     }
 }
 

@@ -216,6 +216,7 @@ async fn another_cluster_is_refused_by_every_call() {
 async fn nonsense_is_an_invalid_argument() {
     let Served { peer, mut client, .. } = served().await;
     let chunk = |digest: &'static [u8], data: &'static [u8]| PutArtifactChunk {
+        owners: Vec::new(),
         cluster: name(),
         digest: digest.into(),
         data: data.into(),

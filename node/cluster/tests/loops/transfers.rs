@@ -74,7 +74,10 @@ async fn a_job_with_a_time_limit_does_not_spend_it_on_a_slow_copy() {
     pair.cluster.apply(Command::RaiseFeatures(RaiseFeatures { level: FEATURES }));
     pair.cluster.apply(Command::Submit(Submit { max_runtime_s: 18, ..submit(1) }));
 
-    let kept = pair.voter.keep_result(Some(JobId(1)), vec![0; ENDLESS_BYTES].into());
+    let kept = pair.voter.keep_output(
+        Some((JobId(1), atelier_state::FencingToken(1))),
+        vec![0; ENDLESS_BYTES].into(),
+    );
     let kept = timeout(Duration::from_secs(18), kept).await.expect("it ends within the limit");
 
     assert_eq!(kept.unwrap().holders, [NodeId(1)]);

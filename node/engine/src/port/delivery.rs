@@ -9,6 +9,14 @@ pub trait Delivery: Send + Sync + 'static {
     /// are labelled without this.
     fn label(&self, file: Output) -> BoxFuture<'_, Output>;
 
+    /// Reserves the space for the whole result, before any of it is stored.
+    ///
+    /// # Errors
+    /// No node has that much; the engine ends its attempt with this error.
+    fn reserve(&self, _bytes: u64) -> BoxFuture<'_, Result<(), WorkError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Stores the next output unchanged. Those that the engine returns follow all of these.
     ///
     /// # Errors

@@ -39,7 +39,7 @@ impl Service {
         let turn = self.copying.acquire().await.expect("it is never closed");
         let may_be_manifest = allowed.content == Content::Output && media_type == media::JSON;
         let listed = if may_be_manifest { files_listed_in(data.clone()).await } else { None };
-        let kept = self.parts.artifacts.keep_result(named.map(|(job, _)| job), data).await;
+        let kept = self.parts.artifacts.keep_output(named, data).await;
         drop(turn);
         let Kept { mut holders, .. } = kept.map_err(|error| {
             tracing::warn!(%worker, %error, "cannot store a worker's image");

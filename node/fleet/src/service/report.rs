@@ -23,6 +23,7 @@ use atelier_state::usage::Consumption;
 use atelier_state::{
     Author, Command, Complete, Job, JobId, LogIndex, NodeId, Refusal, Reply, State, validate,
 };
+use atelier_workflow::packing::RESULT_FILES_MAX;
 use bytes::Bytes;
 use tonic::Status;
 
@@ -64,6 +65,7 @@ impl Service {
         drop(state);
         match (current, &command) {
             (Some(lease), Command::OfferSlot(..)) => account.count_offer(lease, clock.now())?,
+            (_, Command::ClaimSpace(..)) => account.count_command(None, clock.now())?,
             _ => account.count_command(current, clock.now())?,
         }
         let counted = match (current, command.action()) {
@@ -122,11 +124,11 @@ fn check_allowed(state: &State, worker: NodeId, command: &Command) -> Result<(),
     (command.features() <= level).then_some(()).ok_or(Refusal::Unsupported(level))
 }
 
-/// Returns the lease that a command ends or offers.
+/// Returns the lease that a command is about.
 fn lease_of(command: &Command) -> Option<LeaseKey> {
     match command.action() {
         Command::Complete(complete) => Some((complete.job, complete.token)),
-        Command::OfferSlot(job, token) => Some((*job, *token)),
+        Command::OfferSlot(job, token) | Command::ClaimSpace(job, token, _) => Some((*job, *token)),
         other => other.ending().map(|ending| ending.lease()),
     }
 }
@@ -230,7 +232,11 @@ impl Review<'_> {
         let size = pixel_steps(&submit.kind, &submit.parameters, defaults);
         let age_ms = self.now_ms.saturating_sub(submit.submitted_ms) + CLOCK_SLACK_MS;
         let engine_us = claimed.engine_us.min(age_ms.saturating_mul(1_000));
-        Consumption::new(claimed.pixel_steps.min(size), engine_us, 0)
+        let files_max = if submit.is_workflow() { RESULT_FILES_MAX as u32 } else { 0 };
+
+        let mut bounded = Consumption::new(claimed.pixel_steps.min(size), engine_us, 0);
+        bounded.packed_files = claimed.packed_files.min(files_max);
+        bounded
     }
 
     fn job(&self, job: JobId) -> Result<&Job, String> {

@@ -10,6 +10,7 @@ message_catalog! {
     pub check_fsync() = "fsync";
     pub check_disk() = "disk";
     pub check_certificate() = "certificate";
+    pub check_storage() = "storage";
     pub check_backup() = "backup";
     pub check_archive() = "archive";
     pub check_erasures() = "erasures";
@@ -142,6 +143,15 @@ message_catalog! {
     pub fix_archive_level() =
         "upgrade or remove the remaining members; no job is purged while it awaits archiving";
     pub fix_archive_storage() = "set storage.url on every node, and restart them in turn";
+    pub marker_missing(storage) =
+        "{storage} lacks this cluster's marker, so it is unmounted, was emptied or is another one; \
+         backups, kept results and erasures wait";
+    pub fix_marker_in_directory(path) =
+        "mount it; the node needs no restart. Only if its contents are gone for good, accept it by \
+         creating the empty file {path}";
+    pub fix_marker_in_bucket(url) =
+        "check storage.endpoint. Only if the bucket's contents are gone for good, accept it by \
+         uploading an empty object as {url}";
     pub erasure_waits(count, minutes, nodes) =
         "erasures in progress: {count}; the oldest began {minutes} min ago, and waits for these nodes: {nodes}";
     pub fix_erasure() =

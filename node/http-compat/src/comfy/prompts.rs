@@ -82,6 +82,7 @@ async fn submit(State(http): State<HttpState>, place: Place, request: Request) -
 
     let origin = if request.prompt_id.is_some() { KeyOrigin::Client } else { call.key_origin() };
     let mut claim = http.gateway.jobs.claim(key, origin, false);
+    claim.set_caller(&context, "");
     let (reply, prompt) = loop {
         let (key, request) = (claim.key(), request.clone());
         let outcome = http.gateway.comfy.submit_prompt(&context, &place.pool, key, request).await;

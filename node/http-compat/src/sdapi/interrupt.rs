@@ -159,9 +159,10 @@ async fn cancel(
 
 /// Keeps the preview of a step as a picture.
 async fn preview(http: &HttpState, seen: wire::JobEvent) -> Option<Digest> {
-    let asked = picture_of(&seen.job?);
+    let job = seen.job?;
+    let asked = picture_of(&job);
     let size = output_size(&asked, (asked.width, asked.height)).ok()?;
-    http.gateway.inputs.put_preview(seen.preview, size).await
+    http.gateway.inputs.put_preview_of(job.job_id.parse().ok()?, seen.preview, size).await
 }
 
 /// What is left of a job that its caller ended early, up to a picture that is lost, since their order tells their seeds; none

@@ -119,6 +119,7 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
     let pool = sent.pool.unwrap_or_default();
     let (context, waits) = (call.context(), sent.wait.unwrap_or(false));
     let mut claim = http.gateway.jobs.claim(key, call.key_origin(), waits);
+    claim.set_caller(&context, &job.tenant);
     let accepted = loop {
         let job = wire::SubmitRequest { idempotency_key: claim.key(), ..job.clone() };
         let outcome =

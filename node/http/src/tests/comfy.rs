@@ -1,5 +1,6 @@
 //! ComfyUI's API, with a pool whose worker the tests play.
 
+mod names;
 mod sockets;
 
 use super::tenants::{ADA, BOB, by, closed};
@@ -467,17 +468,14 @@ async fn a_name_means_only_its_own_tenants_upload_and_is_refused_once_that_has_e
     door.change_settings(vec![SettingChange { key, value }]);
     door.send(by(ADA, upload("/upload/image", "logo.svg", &[1; 300_000]))).await;
     let mut body = prompt(1);
-    body["prompt"]["1"]["inputs"] = json!({ "image": "logo.svg", "text_g": "logo.svg" });
+    body["prompt"]["1"]["inputs"] = json!({ "image": "logo.svg" });
 
     for (key, is_replaced) in [(ADA, true), (BOB, false)] {
         let (id, job) = door.accepted(by(key, post("/prompt", &body))).await;
         door.fail(door.start(job));
         let entry = door.send(by(key, get(&format!("/history/{id}")))).await.json();
         let inputs = &entry[&id]["prompt"][2]["1"]["inputs"];
-        assert_eq!(
-            (inputs["image"] != "logo.svg", &inputs["text_g"]),
-            (is_replaced, &json!("logo.svg"))
-        );
+        assert_eq!(inputs["image"] != "logo.svg", is_replaced);
     }
 
     door.send(by(ADA, upload("/upload/image", "newer.svg", &[2; 300_000]))).await;

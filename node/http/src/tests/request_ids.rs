@@ -125,39 +125,27 @@ async fn simultaneous_calls_with_one_request_id_get_a_job_each() {
 #[tokio::test(start_paused = true)]
 async fn the_job_of_an_answered_call_stays_its_own_when_its_node_dies() {
     for call in all_calls() {
-        let (first, second) = nodes(First::Dead);
-        let (one, two) = (first.drawn(traced(&call)).await, second.drawn(traced(&call)).await);
-        assert_ne!(job_of(&one), job_of(&two), "{call:?}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_resend_of_a_released_proxy_file_is_the_same_job() {
-    for call in waiting_calls() {
-        for state in [First::Alive, First::Dead, First::Frozen] {
-            let (first, second) = nodes(state);
-            let mut sent = Box::pin(first.send(proxied(&call)));
-            assert!(tokio::time::timeout(Duration::from_secs(20), &mut sent).await.is_err());
-
-            // A live node notices only after the resend that the proxy has hung up.
-            let hang_up = async {
-                a_moment().await;
-                matches!(state, First::Dead | First::Frozen).then_some(sent)
-            };
-            let (told, _open) = tokio::join!(second.drawn_later(proxied(&call)), hang_up);
-            assert_eq!((told.status, first.jobs()), (StatusCode::OK, 1), "{state:?} {call:?}");
+        for request in [traced, proxied] {
+            let (first, second) = nodes(First::Dead);
+            let (one, two) =
+                (first.drawn(request(&call)).await, second.drawn(request(&call)).await);
+            assert_ne!(job_of(&one), job_of(&two), "{call:?}");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_response_that_a_dying_node_did_not_send_is_resent_from_the_same_job() {
-    // The other APIs return the image itself, which here only the dead node has.
-    for call in all_calls().filter(|(path, _)| *path == JOBS) {
-        let (first, second) = nodes(First::Dead);
-        let (lost, resent) =
-            (first.drawn(proxied(&call)).await, second.drawn(proxied(&call)).await);
-        assert_eq!((job_of(&lost), first.jobs()), (job_of(&resent), 1), "{call:?}");
+async fn a_request_id_adopts_a_job_only_if_its_call_is_surely_lost() {
+    for call in waiting_calls() {
+        for (state, jobs) in [(First::Alive, 2), (First::Frozen, 2), (First::Dead, 1)] {
+            let (first, second) = nodes(state);
+            let mut open = Box::pin(first.send(proxied(&call)));
+            assert!(tokio::time::timeout(Duration::from_secs(20), &mut open).await.is_err());
+
+            let resent = tokio::time::timeout(Duration::from_secs(20), second.send(proxied(&call)));
+            assert!(resent.await.is_err(), "it waits for its job");
+            assert_eq!(first.jobs(), jobs, "{state:?} {call:?}");
+        }
     }
 }
 
@@ -211,6 +199,30 @@ async fn an_idempotency_key_survives_a_rotation_and_stays_with_its_tenant() {
         rotate(&door);
         assert_eq!(job_of(&door.drawn(keyed(ROTATED, &call)).await), job_of(&first), "{call:?}");
         assert_ne!(job_of(&door.drawn(keyed(BOB, &call)).await), job_of(&first), "{call:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idempotency_key_conflicts_only_with_the_requests_of_its_own_api_key() {
+    for call in all_calls() {
+        let with_prompt = |prompt| {
+            let body = call.1.to_string().replace("a cat", prompt);
+            (call.0, serde_json::from_str(&body).expect("JSON"))
+        };
+        let door = closed();
+        rotate(&door);
+        let first = door.drawn(keyed(ADA, &call)).await;
+
+        let second = door.drawn(keyed(ROTATED, &with_prompt("a dog"))).await;
+
+        assert_ne!(job_of(&second), job_of(&first), "{call:?}");
+        for (user, prompt, told) in [(ADA, "a cat", &first), (ROTATED, "a dog", &second)] {
+            let again = door.drawn(keyed(user, &with_prompt(prompt))).await;
+            assert_eq!(job_of(&again), job_of(told), "{call:?}");
+            let other = door.drawn(keyed(user, &with_prompt("a fox"))).await;
+            assert!(other.status.is_client_error(), "{call:?}");
+        }
+        assert_eq!(door.jobs(), 2, "{call:?}");
     }
 }
 

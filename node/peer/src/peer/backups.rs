@@ -43,6 +43,7 @@ impl Destinations {
         let directory = settings.has_directory().then(|| {
             Backups::new(parts(settings.directory.clone()), settings.clone(), cluster.clone())
                 .with_models(models.clone())
+                .with_data_directory(outside.files.clone().filter(|it| *it == config.data))
         });
         let store = outside.blobs.clone().filter(|_| config.backs_up_to_storage());
         let bucket = store.map(|store| {

@@ -4,24 +4,26 @@
 //! |---|---|---|
 //! | covers unfinished jobs | cancels them | |
 //! | covers finished jobs | lists their files, and deletes them | |
+//! | lists files with names | drops the names that no other job needs | |
 //! | covers no job | | clears its log, its files and the archive, and reports that |
-//! | every member has cleared | finishes it | deletes the copies that have arrived since it cleared |
+//! | every member has cleared | finishes it | |
 //!
-//! Each step follows from the state alone, so a restart or another leader continues it.
-//! The exception is the deletion of late copies, which a restart leaves to the ordinary collection.
+//! Each step follows from the state and the disk alone, so a restart or another leader continues it.
+//! No copy can arrive after a member has cleared: it refuses them while the erasure lasts, and the
+//! erasure lasts until their senders have cleared too.
 
 use super::{Shared, Stage};
 use atelier_artifacts::Artifacts;
 use atelier_artifacts::inventory::files_of;
 use atelier_backup::archive::Archiver;
 use atelier_cluster::proposer::Proposer;
-use atelier_ports::blob_store::ShelfError;
 use atelier_ports::maintenance::Upkeep;
 use atelier_ports::view::ViewHandle;
-use atelier_ports::{Clock, Log, RaftStatus};
+use atelier_ports::{Clock, Log, RaftStatus, tasks};
 use atelier_state::erasure::{Erasure, ErasureStep, STEP_FILES_MAX, Scope};
+use atelier_state::file_names::NamedFile;
 use atelier_state::limits::FORGET_JOBS_MAX;
-use atelier_state::{Cancel, Command, Digest, Job, LogIndex, Reply, State};
+use atelier_state::{Cancel, Command, Digest, Job, LogIndex, Reply, State, features};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -50,7 +52,7 @@ struct Eraser {
 /// The latest scrub of this node's log.
 #[derive(Default)]
 struct Scrub {
-    /// The erasures that it is for, each with the entry that began it.
+    /// The erasures that it is for, each with its [`last_secret`].
     erasures: BTreeMap<Scope, LogIndex>,
     /// `None` once it is done. A retry keeps the index, since each new snapshot would make a slow
     /// follower begin again.
@@ -76,10 +78,21 @@ impl Shared {
 
 impl Eraser {
     async fn lead(&self) {
+        // The erasures whose names are dropped, each as of this change.
+        let mut unnamed = BTreeMap::new();
         loop {
             let (state, status) = (self.view.state(), self.status.borrow().clone());
+            unnamed.retain(|scope, _| state.cluster().erasures.contains_key(scope));
+
             let mut has_deleted = false;
             for (scope, erasure) in state.cluster().erasures.iter().filter(|_| status.is_leader) {
+                if unnamed.get(scope) != Some(&erasure.changed) {
+                    if !self.drop_names(&state, scope, erasure).await {
+                        continue;
+                    }
+                    unnamed.insert(scope.clone(), erasure.changed);
+                }
+
                 let mut members = status.voters.iter().chain(&status.learners);
                 if members.all(|member| erasure.cleared.contains(member)) {
                     self.propose(Command::erase(scope, ErasureStep::Finish(erasure.changed))).await;
@@ -91,6 +104,25 @@ impl Eraser {
                 self.clock.sleep(PAUSE).await;
             }
         }
+    }
+
+    /// Drops the names of a job's listed files, and returns whether none is left to drop.
+    async fn drop_names(&self, state: &State, scope: &Scope, erasure: &Erasure) -> bool {
+        // A tenant loses its names when its erasure begins.
+        if scope.job.is_none() || state.features() < features::RECORDED_FACTS {
+            return true;
+        }
+
+        let (state, tenant, erasure) =
+            (state.clone(), Scope::new(scope.tenant.clone(), None), erasure.clone());
+        let files = tasks::blocking(move || named_only_for(&state, &tenant, &erasure)).await;
+        let files = files.expect("a walk does not panic");
+        for files in files.chunks(STEP_FILES_MAX) {
+            if !self.propose(Command::erase(scope, ErasureStep::DropNames(files.to_vec()))).await {
+                return false;
+            }
+        }
+        true
     }
 
     /// Cancels or deletes some of the covered jobs, and returns whether that made progress.
@@ -121,15 +153,10 @@ impl Eraser {
     }
 
     async fn clear(&self) {
-        let (mut scrub, mut watched) = (Scrub::default(), BTreeSet::new());
+        let mut scrub = Scrub::default();
         loop {
             let begun = self.clock.now();
-            let round = async {
-                let state = self.view.state();
-                self.delete_late_copies(&state, &mut watched).await?;
-                self.clear_once(&state, &mut scrub).await
-            };
-            if let Err(error) = round.await {
+            if let Err(error) = self.clear_once(&self.view.state(), &mut scrub).await {
                 tracing::warn!(%error, "cannot erase data from this node yet; will retry");
                 self.clock.sleep(RETRY).await;
             }
@@ -148,15 +175,21 @@ impl Eraser {
         for (scope, erasure) in &state.cluster().erasures {
             let has_jobs = || state.jobs_in(scope).any(|job| state.is_erased(job));
             if !erasure.cleared.contains(&node) && !has_jobs() {
-                due.push((scope, erasure, self.files_of(scope, erasure).await?));
+                due.push((scope, erasure));
             }
         }
 
-        let files = BTreeSet::from_iter(due.iter().flat_map(|(.., files)| files).copied());
-        let left = self.artifacts.erase(files).await?;
+        let scopes = BTreeSet::from_iter(due.iter().map(|(scope, _)| (*scope).clone()));
+        let sweep = self.artifacts.sweep(state, &scopes).await?;
+        for (scope, files) in sweep.related {
+            let files = files.into_iter().take(STEP_FILES_MAX).collect();
+            self.propose(Command::erase(&scope, ErasureStep::AddFiles(files))).await;
+        }
 
-        if due.iter().any(|(scope, it, _)| scrub.erasures.get(*scope) != Some(&it.begun)) {
-            let erasures = due.iter().map(|&(scope, it, _)| (scope.clone(), it.begun)).collect();
+        if due.iter().any(|(scope, it)| scrub.erasures.get(*scope) != Some(&last_secret(scope, it)))
+        {
+            let erasures =
+                due.iter().map(|&(scope, it)| (scope.clone(), last_secret(scope, it))).collect();
             *scrub = Scrub { erasures, through: Some(state.applied()) };
         }
         if let Some(through) = scrub.through {
@@ -164,43 +197,14 @@ impl Eraser {
             scrub.through = None;
         }
 
-        for (scope, erasure, files) in due {
+        for (scope, erasure) in due {
             let is_swept = self.archiver.iter().all(|it| it.has_erased(scope, erasure.begun));
-            if is_swept && files.is_disjoint(&left) {
+            if is_swept && !sweep.waiting.contains(scope) {
                 let cleared = ErasureStep::Cleared(node, erasure.changed);
                 self.propose(Command::erase(scope, cleared)).await;
             }
         }
         Ok(())
-    }
-
-    /// Erases the files of a finished erasure once more. A member that had not yet seen it may have
-    /// repaired one of them onto this node, after this node had cleared it.
-    async fn delete_late_copies(
-        &self,
-        state: &State,
-        watched: &mut BTreeSet<Digest>,
-    ) -> Result<(), ShelfError> {
-        let listed = state.cluster().erasures.values().flat_map(|erasure| erasure.files.iter());
-        let listed = BTreeSet::from_iter(listed.copied());
-
-        let left = self.artifacts.erase(&*watched - &listed).await?;
-        *watched = &listed | &left;
-        Ok(())
-    }
-
-    /// A job names only the fitted copy of an input, so a tenant's erasure adds its uploads.
-    async fn files_of(
-        &self,
-        scope: &Scope,
-        erasure: &Erasure,
-    ) -> Result<BTreeSet<Digest>, ShelfError> {
-        let mut files = BTreeSet::from_iter(erasure.files.iter().copied());
-        if scope.job.is_none() {
-            let age = Duration::from_millis(self.clock.wall_ms().saturating_sub(erasure.begun_ms));
-            files.extend(self.artifacts.uploads_of(&scope.tenant, age).await?);
-        }
-        Ok(files)
     }
 
     /// Returns whether a command was applied. The next round repeats one that was not.
@@ -209,4 +213,25 @@ impl Eraser {
         let mut view = self.view.clone();
         self.clock.timeout(PAUSE, view.until(|view| view.applied >= index)).await.is_some()
     }
+}
+
+/// Returns an erasure's files that an earlier name keeps, and that no other job of the tenant needs.
+fn named_only_for(state: &State, tenant: &Scope, erasure: &Erasure) -> Vec<Digest> {
+    let names = state.file_names(&tenant.tenant).into_iter().flat_map(|names| names.values());
+    let named = names.filter(|file| file.used < erasure.begun).filter_map(NamedFile::digest);
+    let mut files = BTreeSet::from_iter(named.filter(|file| erasure.files.contains(file)));
+
+    let mut others = state.jobs_in(tenant).filter(|job| !state.is_erased(job));
+    while !files.is_empty()
+        && let Some(job) = others.next()
+    {
+        files_of(job).iter().for_each(|file| _ = files.remove(file));
+    }
+    Vec::from_iter(files)
+}
+
+/// Returns the last entry after which the log must be scrubbed for an erasure. A job's may lose names
+/// at any change.
+fn last_secret(scope: &Scope, erasure: &Erasure) -> LogIndex {
+    if scope.job.is_some() { erasure.changed } else { erasure.begun }
 }

@@ -3,6 +3,7 @@
 
 mod auth;
 
+use super::marker::MarkedStorage;
 use super::{Shared, Stage};
 use atelier_api::Leader as WayToLeader;
 use atelier_cluster::proposer::Proposer;
@@ -15,6 +16,7 @@ use atelier_state::{
     Author, ChangeRegions, Command, Node, NodeId, Reply, SetNode, State, features,
 };
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -47,6 +49,7 @@ struct FirstStart {
     wanted: Wanted,
     leader: WayToLeader,
     proposer: Proposer,
+    storage: Option<Arc<MarkedStorage>>,
 }
 
 impl Shared {
@@ -82,8 +85,12 @@ impl Shared {
             features: outside.features,
         };
 
-        let start =
-            FirstStart { wanted, leader: self.way_to_leader(), proposer: self.proposer.clone() };
+        let start = FirstStart {
+            wanted,
+            leader: self.way_to_leader(),
+            proposer: self.proposer.clone(),
+            storage: self.storage.clone(),
+        };
         self.tasks.spawn_loop(Stage::Loops, "first start", async move {
             tokio::join!(
                 start.end_forming(&forming),
@@ -149,6 +156,10 @@ impl FirstStart {
             |state: &State| state.features() >= features::CLUSTER_ID && self.wanted.is_known(state);
         // The state of a restarted node may have yet to show an earlier report.
         self.until(|state| is_possible(state) && !is_reported(state)).await;
+        if let Some(storage) = &self.storage {
+            storage.mark_before_report().await;
+        }
+
         let change = ClusterChange::ReportStorage(*node, storage.clone());
         self.propose(|_, _| Some(Command::ChangeCluster(change.clone()))).await;
     }

@@ -105,6 +105,7 @@ impl Shared {
             tasks.spawn_loop(Stage::Loops, "certificates", renew);
         }
 
+        self.start_marking();
         if let Some(backups) = self.backups.directory.clone() {
             tasks.spawn(Stage::Loops, "backups", |stop| backups.run(stop));
         }

@@ -199,6 +199,7 @@ impl Shared {
             engine: outside.engine.as_ref().map(|engine| engine.ready()),
         })
         .with_shared_config(config.shared_values())
+        .with_storage_config(config.storage_values())
         .with_http_origin(super::address::http_origin(config).unwrap_or_default())
         .with_engine(outside.engine.clone())
     }

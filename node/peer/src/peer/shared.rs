@@ -1,6 +1,7 @@
 //! The parts that a node's loops and services are built from. They are needed only at its start.
 
 use super::backups::Destinations;
+use super::marker::MarkedStorage;
 use super::{Outside, Overrides, Stage, TaskSet, models};
 use crate::config::Config;
 use atelier_api::{JobNotifier, Leader as WayToLeader};
@@ -40,6 +41,7 @@ pub(super) struct Shared {
     pub(super) log: Arc<RaftNode>,
     pub(super) lines: Arc<Lines>,
     pub(super) proposer: Proposer,
+    leader: WayToLeader,
     /// Cancelled once no member says that this node was removed. The proposer waits for it.
     pub(super) admitted: CancellationToken,
     pub(super) liveness: Arc<LivenessTable>,
@@ -50,6 +52,8 @@ pub(super) struct Shared {
     /// None in a world without files.
     pub(super) models: Option<Arc<Models>>,
     pub(super) backups: Destinations,
+    /// The same object as `outside.blobs`.
+    pub(super) storage: Option<Arc<MarkedStorage>>,
 
     pub(super) board: Arc<ProgressBoard>,
     pub(super) awaited: Arc<AwaitedJobs>,
@@ -63,7 +67,7 @@ impl Shared {
     /// Creates the parts, and starts the proposer.
     pub(super) fn new(
         config: Config,
-        outside: Outside,
+        mut outside: Outside,
         raft: RaftNode,
         time: Arc<ClusterTime>,
         metrics: Arc<Metrics>,
@@ -75,29 +79,6 @@ impl Shared {
         let lease = Duration::from_millis(config.jobs.lease_ms);
         let liveness = Arc::new(LivenessTable::telling(lease, time, outside.features));
 
-        let parts = CheckpointParts {
-            lines: lines.clone(),
-            status: raft.status(),
-            view: raft.view(),
-            clock: outside.clock.clone(),
-        };
-        let checkpoints = Checkpoints::new(parts, CheckpointSettings::new(config.cluster.clone()));
-
-        let models = models::open(&config, &outside, &raft, &lines);
-        let shelf =
-            Arc::new(MeteredShelf { inner: outside.shelf.clone(), metrics: metrics.clone() });
-        let parts = ArtifactParts {
-            shelf,
-            lines: lines.clone(),
-            status: raft.status(),
-            view: raft.view(),
-            clock: outside.clock.clone(),
-        };
-        let artifacts = Artifacts::new(parts, overrides.artifact_settings(&config));
-        let artifacts =
-            Arc::new(artifacts.with_bucket(outside.blobs.clone()).with_models(models.clone()));
-        let stores = (&artifacts, &models);
-
         let admitted = CancellationToken::new();
         let parts = ProposerParts {
             log: log.clone(),
@@ -106,6 +87,26 @@ impl Shared {
             entropy: outside.entropy.clone(),
         };
         let proposer = start_proposer(&tasks, parts, &config, admitted.clone());
+
+        let leader = WayToLeader {
+            cluster: config.cluster.clone(),
+            log: log.clone(),
+            lines: lines.clone(),
+            clock: outside.clock.clone(),
+            members: log.clone(),
+            liveness: liveness.clone(),
+        };
+        let marked = |store| {
+            MarkedStorage::new(store, NodeId(config.node), leader.clone(), proposer.clone())
+        };
+        let storage = outside.blobs.take().map(marked);
+        outside.blobs = storage.clone().map(|storage| storage as _);
+
+        let checkpoints = open_checkpoints(&config, &outside, &raft, &lines);
+        let models = models::open(&config, &outside, &raft, &lines);
+        let artifacts = open_artifacts(&config, &outside, &raft, &lines, &metrics, overrides);
+        let artifacts = Arc::new(artifacts.with_models(models.clone()));
+        let stores = (&artifacts, &models);
 
         Shared {
             joiners: Default::default(),
@@ -126,6 +127,8 @@ impl Shared {
             artifacts,
             checkpoints: Arc::new(checkpoints),
             models,
+            storage,
+            leader,
             board: Arc::default(),
             awaited: Arc::default(),
             relays: Arc::default(),
@@ -135,15 +138,41 @@ impl Shared {
     }
 
     pub(super) fn way_to_leader(&self) -> WayToLeader {
-        WayToLeader {
-            cluster: self.config.cluster.clone(),
-            log: self.log.clone(),
-            lines: self.lines.clone(),
-            clock: self.outside.clock.clone(),
-            members: self.log.clone(),
-            liveness: self.liveness.clone(),
-        }
+        self.leader.clone()
     }
+}
+
+fn open_checkpoints(
+    config: &Config,
+    outside: &Outside,
+    raft: &RaftNode,
+    lines: &Arc<Lines>,
+) -> Checkpoints {
+    let parts = CheckpointParts {
+        lines: lines.clone(),
+        status: raft.status(),
+        view: raft.view(),
+        clock: outside.clock.clone(),
+    };
+    Checkpoints::new(parts, CheckpointSettings::new(config.cluster.clone()))
+}
+
+fn open_artifacts(
+    config: &Config,
+    outside: &Outside,
+    raft: &RaftNode,
+    lines: &Arc<Lines>,
+    metrics: &Arc<Metrics>,
+    overrides: &Overrides,
+) -> Artifacts {
+    let parts = ArtifactParts {
+        shelf: Arc::new(MeteredShelf { inner: outside.shelf.clone(), metrics: metrics.clone() }),
+        lines: lines.clone(),
+        status: raft.status(),
+        view: raft.view(),
+        clock: outside.clock.clone(),
+    };
+    Artifacts::new(parts, overrides.artifact_settings(config)).with_bucket(outside.blobs.clone())
 }
 
 fn start_proposer(

@@ -4,7 +4,7 @@ use super::SNAPSHOT_FORMAT;
 use super::chunks::Chunks;
 use super::entry::{log_id_from_proto, log_id_to_proto, membership_to_proto, stored_membership};
 use crate::types::SnapshotMeta;
-use atelier_codec::auth::{auth_from_proto, auth_to_proto};
+use atelier_codec::auth::{auth_from_proto, auth_to_proto, job_key_from_proto, job_key_to_proto};
 use atelier_codec::cluster::{cluster_from_proto, cluster_to_proto};
 use atelier_codec::command::{
     archive_from_proto, artifact_to_proto, artifacts_from_proto, job, job_bytes, kept,
@@ -243,6 +243,7 @@ fn tail_to_proto(snapshot: &Snapshot, whole: bool) -> pb::StateSnapshot {
         named_files: snapshot.file_names.iter().flat_map(file_names_to_proto).collect(),
         requests: snapshot.requests.iter().map(applied_to_proto).collect(),
         history: history_to_proto(&snapshot.history),
+        api_keys: snapshot.api_keys.iter().map(job_key_to_proto).collect(),
         trail: snapshot.trail.iter().map(act_to_proto).collect(),
         cluster: (snapshot.features >= features::CLUSTER_ID)
             .then(|| cluster_to_proto(&snapshot.cluster)),
@@ -285,6 +286,7 @@ fn state_from_proto(
     state.file_names = file_names_from_proto(snapshot.named_files);
     state.requests = decode_all(snapshot.requests, applied_from_proto)?.into_iter().collect();
     state.history = history_from_proto(snapshot.history.unwrap_or_default())?;
+    state.api_keys = decode_all(snapshot.api_keys, job_key_from_proto)?.into_iter().collect();
     state.marked = LogIndex(snapshot.marked);
     state.trail = snapshot.trail.into_iter().map(act_from_proto).collect();
     state.auth = Arc::new(auth_from_proto(snapshot.auth.unwrap_or_default())?);

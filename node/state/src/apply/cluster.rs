@@ -1,11 +1,14 @@
 //! Sets the cluster's id, and records the nodes' storage and space.
 
-use crate::cluster::ClusterChange;
+use crate::cluster::{Cluster, ClusterChange, Marker};
 use crate::reply::{LogIndex, Refusal, Reply};
 use crate::roster::NodeId;
 use crate::space::Space;
 use crate::state::State;
 use std::sync::Arc;
+
+/// At so many markers, those of locations that no node uses are dropped.
+const MARKERS_MAX: usize = 128;
 
 impl State {
     pub(super) fn change_cluster(
@@ -27,6 +30,7 @@ impl State {
                 self.history.term = 0;
             }
             ClusterChange::Erase(scope, step) => self.erase(index, scope, step)?,
+            ClusterChange::MarkStorage(node, location) => self.mark_storage(*node, location),
             ClusterChange::ReportSpace(node, space) => {
                 self.node(*node).ok_or(Refusal::UnknownNode)?;
                 self.record_space(*node, *space);
@@ -38,6 +42,24 @@ impl State {
             }
         }
         Ok(Reply::Done)
+    }
+
+    fn mark_storage(&mut self, node: NodeId, location: &str) {
+        if self.marker_of(location).and_then(Marker::writer).is_some() {
+            return;
+        }
+
+        let Cluster { markers, storage, .. } = Arc::make_mut(&mut self.cluster);
+        if markers.len() >= MARKERS_MAX {
+            markers.retain(|known, _| storage.values().any(|it| it.location == *known));
+        }
+        markers.insert(location.to_owned(), Marker::WrittenBy(node));
+    }
+
+    /// Records which storages were in use before there were markers.
+    pub(super) fn await_markers(&mut self) {
+        let Cluster { markers, storage, .. } = Arc::make_mut(&mut self.cluster);
+        markers.extend(storage.values().map(|it| (it.location.clone(), Marker::Awaited)));
     }
 
     pub(super) fn record_space(&mut self, node: NodeId, space: Space) {

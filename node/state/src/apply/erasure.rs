@@ -23,6 +23,13 @@ impl State {
             ErasureStep::AddFiles(files) if changed.is_some() => {
                 self.add_erased_files(index, scope, files);
             }
+            ErasureStep::DropNames(files) if changed.is_some() => {
+                if self.erase_names(&scope.tenant, files, self.cluster.erasures[scope].begun) {
+                    let erasure = &mut Arc::make_mut(&mut self.cluster).erasures[scope];
+                    erasure.changed = index;
+                    erasure.cleared.clear();
+                }
+            }
             ErasureStep::Cleared(node, seen) if changed == Some(*seen) => {
                 Arc::make_mut(&mut self.cluster).erasures[scope].cleared.insert(*node);
             }

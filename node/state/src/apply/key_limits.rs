@@ -51,6 +51,9 @@ impl State {
         if after != self.usage.keys.get(&key).copied().unwrap_or_default() {
             self.usage.keys.insert(key, after);
         }
+        if submit.idempotency_key.is_some() && self.records_facts() {
+            self.keys.api_keys.insert(submit.job, key);
+        }
         Ok(reply)
     }
 

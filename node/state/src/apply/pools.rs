@@ -61,6 +61,7 @@ impl State {
                 }
             }
             PoolChange::NameFile(order) => self.name_file(index, order),
+            PoolChange::UseName(order) => self.use_name(index, order),
         }
         Ok(Reply::Done)
     }

@@ -42,7 +42,12 @@ impl State {
             return Err(Refusal::Unsupported(limits::FEATURES));
         }
         if raise.level > self.features.0 {
+            let recorded_facts = self.records_facts();
             self.features = FeatureLevel(raise.level);
+            if self.records_facts() && !recorded_facts {
+                self.await_markers();
+            }
+
             let act = format!("raise the feature level to {}", raise.level);
             self.note_act(TrailRecord { index, act, author: Author::default() });
         }

@@ -17,8 +17,11 @@ impl State {
         let is_sample = job.leases == 1 && consumed.pixel_steps > 0 && job.submit.queue.is_none();
         let jobs = if FeatureBug::UsageCountsAttempts.is_on() { job.leases.into() } else { 1 };
         let tenant = Arc::clone(&job.submit.tenant);
-        let files = complete.artifacts.len() - usize::from(job.submit.is_workflow());
-        let totals = Totals::new(jobs, files as u64, consumed);
+        let files = match consumed.packed_files {
+            0 => (complete.artifacts.len() - usize::from(job.submit.is_workflow())) as u64,
+            files => files.into(),
+        };
+        let totals = Totals::new(jobs, files, consumed);
         self.count_pool_time(complete.job, consumed.engine_us);
         self.usage.record(complete.finished_ms / DAY_MS, &tenant, &totals);
         if is_sample {

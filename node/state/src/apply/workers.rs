@@ -136,7 +136,8 @@ impl State {
                 PoolChange::Add(..)
                 | PoolChange::Remove(..)
                 | PoolChange::StopAwaiting(_)
-                | PoolChange::NameFile(_) => false,
+                | PoolChange::NameFile(_)
+                | PoolChange::UseName(_) => false,
             },
             Command::RemoveNode(it) => it.node == worker && it.author == Author::default(),
             Command::ChangeRegions(it) => {
@@ -206,9 +207,9 @@ fn job_of_attempt(command: &Command) -> Option<JobId> {
         | Command::TooLarge(fail, _)
         | Command::Defer(fail, _)
         | Command::LoseLease(fail) => Some(fail.job),
-        Command::OfferSlot(job, _) | Command::ChangeHistory(HistoryChange::Resume { job, .. }) => {
-            Some(*job)
-        }
+        Command::OfferSlot(job, _)
+        | Command::ClaimSpace(job, ..)
+        | Command::ChangeHistory(HistoryChange::Resume { job, .. }) => Some(*job),
         Command::Metered(_, command) => match &**command {
             Command::Complete(complete) => Some(complete.job),
             _ => None,

@@ -48,7 +48,7 @@ impl Encoder {
         self.list(days.iter(), |out, (day, tenants)| {
             out.number(*day);
             out.list(tenants.iter(), |out, (tenant, &Totals { jobs, images, consumed })| {
-                let Consumption { pixel_steps, engine_us, tokens } = consumed;
+                let Consumption { pixel_steps, engine_us, tokens, packed_files: _ } = consumed;
                 out.text(tenant);
                 out.tags(&[jobs, images, pixel_steps, engine_us, tokens]);
             });

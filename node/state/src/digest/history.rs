@@ -10,6 +10,14 @@ impl Encoder {
     pub(super) fn recorded_facts(&mut self, state: &State) {
         self.list(state.requests.iter(), |out, (id, reply)| out.request(*id, reply));
         self.history(&state.history);
+        self.list(&state.cluster.markers, |out, (location, marker)| {
+            out.text(location);
+            out.list(marker.writer(), |out, node| out.number(node.0));
+        });
+        self.list(state.keys.api_keys.iter(), |out, (job, key)| {
+            out.bytes(&job.to_bytes());
+            out.number(*key);
+        });
     }
 
     fn history(&mut self, History { leases, events, term }: &History) {

@@ -2,6 +2,7 @@
 
 use super::Encoder;
 use crate::erasure::Erasure;
+use crate::features;
 use crate::file_names::NamedFile;
 use crate::setbacks::Setbacks;
 use crate::space::Space;
@@ -10,12 +11,24 @@ use crate::state::State;
 impl Encoder {
     pub(super) fn resilience(&mut self, state: &State) {
         self.list(state.setbacks.iter(), |out, (job, setbacks)| {
-            let Setbacks { lost_leases, deferrals, workers, cause, error, failed_ms } = setbacks;
+            let Setbacks {
+                lost_leases,
+                deferrals,
+                workers,
+                cause,
+                error,
+                failed_ms,
+                result_bytes,
+                reserved_by,
+            } = setbacks;
             let cause = cause.map_or(0, |cause| cause as u64);
             out.bytes(&job.to_bytes());
             out.tags(&[(*lost_leases).into(), (*deferrals).into(), cause, *failed_ms]);
             out.list(workers, |out, node| out.number(node.0));
             out.text(error);
+            if out.level >= features::RECORDED_FACTS {
+                out.tags(&[*result_bytes, reserved_by.map_or(0, |token| token.0)]);
+            }
         });
 
         for workers in state.pools.values().flat_map(|pool| [&pool.contents, &pool.awaited]) {
@@ -28,10 +41,14 @@ impl Encoder {
         self.list(state.pools.values(), |out, pool| out.number(pool.is_first.into()));
         self.list(state.file_names.iter(), |out, (tenant, names)| {
             out.text(tenant);
-            out.list(names.iter(), |out, (name, NamedFile { input, bytes, used })| {
+            out.list(names.iter(), |out, (name, file)| {
+                let NamedFile { input, bytes, used, is_unused, replaced_unused } = file;
                 out.text(name);
                 out.text(input);
                 out.tags(&[*bytes, used.0]);
+                if out.level >= features::RECORDED_FACTS {
+                    out.tags(&[(*is_unused).into(), (*replaced_unused).into()]);
+                }
             });
         });
 

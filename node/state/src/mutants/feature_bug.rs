@@ -69,6 +69,9 @@ pub enum FeatureBug {
     RequestIdFromContent,
     ResendRefused,
     LostEngineUncounted,
+    MarkerUnchecked,
+    ReservationUnchecked,
+    OwnersForgottenAtRestart,
 }
 
 impl FeatureBug {

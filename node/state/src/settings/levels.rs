@@ -5,8 +5,8 @@
 
 use super::*;
 use crate::features::{
-    ARCHIVE, CAUSES, CLUSTER_ID, FLEET, JOB_OPTIONS, MODEL_REGISTRY, POOLS, REGIONS, RESILIENCE,
-    SETTINGS, STARS, WEBHOOKS,
+    ARCHIVE, CAUSES, CLUSTER_ID, FLEET, JOB_OPTIONS, MODEL_REGISTRY, POOLS, RECORDED_FACTS,
+    REGIONS, RESILIENCE, SETTINGS, STARS, WEBHOOKS,
 };
 use std::slice::from_ref;
 
@@ -45,6 +45,7 @@ pub(super) static LISTS: Table = &[
     (POOLS, LIST_FIELDS.split_at(2).0),
     (WEBHOOKS, LIST_FIELDS.split_at(2).1),
     (RESILIENCE, &lists::OF_LEVEL_26),
+    (RECORDED_FACTS, &lists::OF_LEVEL_27),
 ];
 
 /// Walks the settings of a table.

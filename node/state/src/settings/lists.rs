@@ -16,6 +16,7 @@ use std::sync::Arc;
 pub const COMFY_POOL: &str = "comfy.pool";
 /// Precedes a pool's name in the setting that lists its tenants.
 pub const POOL_TENANTS_PREFIX: &str = "pools.tenants.";
+const UPLOAD_NAMES: &str = "comfy.upload_names";
 const LORA_TENANTS_PREFIX: &str = "loras.tenants.";
 /// Items of all lists together. Filled by operators; at the limit `SetSettings` is refused.
 pub(crate) const LIST_ITEMS_MAX: usize = 4_096;
@@ -70,6 +71,11 @@ pub(super) static OF_LEVEL_26: [Field; 2] = [
     ),
 ];
 
+pub(super) static OF_LEVEL_27: [Field; 1] = [list(
+    UPLOAD_NAMES,
+    "content: an upload's returned name follows from its content; client, or empty: it is the client's",
+)];
+
 /// Walks the rows of the list settings.
 pub fn list_fields() -> impl Iterator<Item = &'static Field> {
     super::levels::fields_of(super::levels::LISTS)
@@ -94,6 +100,7 @@ pub fn list_item(stored_key: &str) -> Option<(&str, &str)> {
 fn is_item(key: &str, item: &str) -> bool {
     match key {
         COMFY_POOL => is_pool_name(item),
+        UPLOAD_NAMES => ["client", "content"].contains(&item),
         WEBHOOKS_ALLOW | WEBHOOKS_PUBLIC_URL if !is_base_url(item) => false,
         PRODUCER if item.trim().is_empty() || item.contains(char::is_control) => false,
         _ if key.starts_with(SECRET_VERSIONS_PREFIX) && item.parse::<NonZeroU16>().is_err() => {
@@ -109,7 +116,13 @@ pub(crate) fn check_lists<'a>(keys: impl Iterator<Item = &'a Arc<str>>) -> Resul
     if lists.len() > LIST_ITEMS_MAX {
         return Err(format!("changes: expected at most {LIST_ITEMS_MAX} items in all lists"));
     }
-    for (single, item) in [(COMFY_POOL, "pool"), (WEBHOOKS_PUBLIC_URL, "URL"), (PRODUCER, "name")] {
+    let singles = [
+        (COMFY_POOL, "pool"),
+        (WEBHOOKS_PUBLIC_URL, "URL"),
+        (PRODUCER, "name"),
+        (UPLOAD_NAMES, "value"),
+    ];
+    for (single, item) in singles {
         if let count @ 2.. = lists.iter().filter(|key| **key == single).count() {
             return Err(format!("{single}: expected one {item}, got {count}"));
         }
@@ -156,6 +169,7 @@ impl Settings {
         if let Some(item) = items.iter().find(|item| !is_item(key, item)) {
             let expected = match key {
                 COMFY_POOL => "the name of a pool",
+                UPLOAD_NAMES => "client or content",
                 PRODUCER => "a name or code",
                 WEBHOOKS_ALLOW | WEBHOOKS_PUBLIC_URL => "a short URL without a query or a wildcard",
                 _ if key.starts_with(SECRET_VERSIONS_PREFIX) => "a version from 1 to 65535",
@@ -182,6 +196,11 @@ impl Settings {
     /// Returns the setting `comfy.pool`.
     pub fn comfy_pool(&self) -> Option<&str> {
         self.list(COMFY_POOL).first().copied()
+    }
+
+    /// Whether an upload's returned name follows from its content.
+    pub fn names_uploads_by_content(&self) -> bool {
+        self.list(UPLOAD_NAMES) == ["content"]
     }
 
     /// Whether a tenant may see and use the LoRA with exactly this name.

@@ -9,6 +9,7 @@ mod erasure;
 mod fleet;
 mod history;
 mod level;
+mod markers;
 mod offers;
 mod order;
 mod pools;

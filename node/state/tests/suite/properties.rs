@@ -261,6 +261,7 @@ enum Op {
     Revoke(JobId, Token),
     Decline(JobId, Token),
     OfferSlot(JobId, Token),
+    ClaimSpace(JobId, Token, atelier_state::space::SpaceClaim),
     LoseLease(JobId, Token),
     Resume(JobId, Token),
     OnBehalfOf(Caller, Box<Op>),
@@ -309,12 +310,10 @@ impl Op {
                 Command::Complete(Complete { job, token, artifacts, finished_ms: 7, warnings })
             }
             Op::Fail(job, token, error, permanent) => {
-                let token = token.of(state, job);
-                let fail = Fail { job, token, error, permanent, finished_ms: 7 };
-                if job.0 % 3 == 0 {
-                    Command::fail_external(fail, state)
-                } else {
-                    Command::Fail(fail)
+                let fail = Fail { error, permanent, ..failure(state, job, &token) };
+                match job.0 % 3 {
+                    0 => Command::fail_external(fail, state),
+                    _ => Command::Fail(fail),
                 }
             }
             Op::FailExternal(job, token, error) => {
@@ -333,6 +332,7 @@ impl Op {
             Op::Metered(consumed, op) => Command::Metered(consumed, op.command(state).into()),
             Op::Decline(job, token) => Command::Decline(job, token.of(state, job)),
             Op::OfferSlot(job, token) => Command::OfferSlot(job, token.of(state, job)),
+            Op::ClaimSpace(job, token, it) => Command::ClaimSpace(job, token.of(state, job), it),
             Op::LoseLease(job, token) => Command::LoseLease(failure(state, job, &token)),
             Op::Resume(job, token) => resume(job, token.of(state, job)),
             Op::Revoke(job, token) => {

@@ -4,8 +4,8 @@ use crate::registry::rig::Rig;
 use crate::story::command;
 use atelier_state::cluster::{ClusterChange, StorageReport};
 use atelier_state::setbacks::WaitingReason;
-use atelier_state::space::Space;
-use atelier_state::{Command, NodeId, Refusal, Reply, State};
+use atelier_state::space::{Space, SpaceClaim};
+use atelier_state::{Command, JobId, NodeId, Refusal, Reply, State};
 
 const MB: u64 = 1 << 20;
 
@@ -82,4 +82,48 @@ fn a_full_archive_backlog_refuses_the_tenant_that_filled_it() {
         }
         assert_eq!(rig.apply(&command("submit j30 tenant=modest keep")), full, "level {level}");
     }
+}
+
+fn claim(rig: &mut Rig, job: u128, claim: SpaceClaim) -> Reply {
+    let token = rig.job(job).last_token.expect("it was leased");
+    rig.apply(&Command::ClaimSpace(JobId(job), token, claim))
+}
+
+/// Each node has 100 MB free, and jobs 1 and 2 run.
+fn with_two_leases() -> Rig {
+    let mut rig = Rig::at_level(27);
+    (1..=3).for_each(|node| report(&mut rig, node, Some(100 * MB)));
+    for job in [1, 2] {
+        rig.run(&format!("submit j{job} tenant=t{job}"));
+        rig.run(&format!("assign j{job} n{job}"));
+    }
+    rig
+}
+
+#[test]
+fn space_is_reserved_once_and_until_the_lease_ends() {
+    let mut rig = with_two_leases();
+    let sixty = SpaceClaim::Reserve(60 * MB);
+
+    assert_eq!([claim(&mut rig, 1, sixty), claim(&mut rig, 1, sixty)], [Reply::Done, Reply::Done]);
+    assert_eq!(claim(&mut rig, 2, sixty), Reply::Refused(Refusal::NoSpace));
+    assert_eq!(State::from_snapshot(rig.state.to_snapshot()).as_ref(), Ok(&rig.state));
+
+    rig.run("cancel j1");
+    assert_eq!(claim(&mut rig, 2, sixty), Reply::Done);
+}
+
+#[test]
+fn a_job_whose_result_does_not_fit_waits_alone_until_it_does() {
+    let mut rig = with_two_leases();
+    claim(&mut rig, 1, SpaceClaim::Await(150 * MB));
+    rig.end(1, "defer", "");
+    rig.end(2, "defer", "");
+    let due = |rig: &Rig| Vec::from_iter(rig.state.delayed_with_space().map(|(job, _)| job.0));
+
+    assert_eq!(due(&rig), [2]);
+    assert!(rig.state.free_space().admits("t1"), "its tenant's smaller results still fit");
+
+    report(&mut rig, 3, Some(1_000 * MB));
+    assert_eq!(due(&rig).len(), 2);
 }

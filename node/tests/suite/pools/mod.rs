@@ -4,8 +4,10 @@
 mod blame;
 mod clients;
 mod crashes;
+mod erasure;
 mod faults;
 mod openai_images;
+mod space;
 mod workflows;
 
 use atelier_testing::comfyui::workflows::{self as graphs, Fault};

@@ -8,7 +8,7 @@ use std::fs;
 use std::process::Command;
 
 /// A PNG of 16×16 pixels, whose quarters differ in color and alpha.
-const PHOTO: &str = "iVBORw0KGgoAAAANSUhEUgAAABAAAAAQCAYAAAAf8/9hAAAAMElEQVR42mM8wSX3nwEPsAi4w4hP\
+pub(super) const PHOTO: &str = "iVBORw0KGgoAAAANSUhEUgAAABAAAAAQCAYAAAAf8/9hAAAAMElEQVR42mM8wSX3nwEPsAi4w4hP\
                      nomBQjBqwGAwgMV+lVwjPgX/vdk0RgNx2BsAAH0DBnbGF5ubAAAAAElFTkSuQmCC";
 
 #[test]
@@ -165,4 +165,5 @@ fn the_command_line_saves_the_files_of_a_packed_result() {
     assert_eq!(pixels(&frames), vec![plain(0x336699).remove(0); 81]);
     let rendered = fs::read(server.directory().join("output/video/test_00001_.mp4")).unwrap();
     assert!(fs::read(&video[0]).unwrap() == rendered);
+    assert_eq!(cluster.get(PRIMARY, "/api/v1/usage")["rows"][0]["images"], 82);
 }

@@ -131,6 +131,29 @@ fn a_bundle_with_an_outdated_token_is_refused() {
 }
 
 #[test]
+fn a_bundle_for_a_new_node_has_the_storage_and_the_backups_of_the_running_nodes() {
+    let Some(cluster) = Production::start_voters() else { return };
+    let running: toml::Table = cluster.read("peer-1.toml").parse().unwrap();
+    // They were configured after `cluster init`.
+    let mut original = running.clone();
+    original.retain(|section, _| !["storage", "backup"].contains(&section));
+    cluster.write("peer-1.toml", original.to_string());
+    install_current_bundle(&cluster, PRIMARY, &[&new_address(), "--region", "north"]);
+
+    let made: toml::Table = cluster.read("peer-1.toml").parse().unwrap();
+    for (section, key) in [
+        ("storage", "url"),
+        ("storage", "endpoint"),
+        ("storage", "credentials_file"),
+        ("backup", "recipients"),
+    ] {
+        // A list of one item may be written as that item.
+        let item = |config: &toml::Table| config[section][key].to_string().replace(['[', ']'], "");
+        assert_eq!(item(&made), item(&running), "{section}.{key}");
+    }
+}
+
+#[test]
 fn a_restarted_worker_finds_a_voter_that_its_token_does_not_name() {
     let Some(mut cluster) = Production::start_voters() else { return };
     let named = address(&cluster, PRIMARY).replace("http://", "");

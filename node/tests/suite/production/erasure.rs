@@ -1,6 +1,9 @@
 //! Erasing a job or a tenant.
 
 use super::*;
+use atelier_testing::Minio;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -10,7 +13,7 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// Lists the files of the nodes and of the kept results whose name or content has a text.
-fn traces(cluster: &Production, text: &str) -> Vec<PathBuf> {
+pub(crate) fn traces(cluster: &Production, text: &str) -> Vec<PathBuf> {
     let nodes = Production::NODES.map(|node| cluster.path(&format!("atelier-data-{node}")));
     let bucket = files_below(&cluster.minio.data_directory()).into_iter().filter(|path| {
         let path = path.to_string_lossy();
@@ -107,4 +110,43 @@ fn one_kept_job_is_taken_down_with_its_signed_link() {
     assert_eq!(traces(&cluster, "PRIVATE"), [] as [PathBuf; 0]);
     assert_eq!(cluster.image(STANDBY, &other), image);
     assert_eq!(cluster.cli(&["erase", "--job", &kept, "--yes"]).code, 3);
+}
+
+#[test]
+fn the_original_of_a_fitted_input_is_erased_with_its_job() {
+    let Some(cluster) = toy() else { return };
+    let (_, image) = keep(&cluster, request("a cat"));
+    let mut edit = request("a dog");
+    edit["image"] = BASE64_STANDARD.encode(image).into();
+    [edit["width"], edit["height"], edit["strength"]] = [json!(96), json!(96), json!(0.5)];
+    let stored = || {
+        let nodes =
+            Production::NODES.map(|it| cluster.path(&format!("atelier-data-{it}/artifacts")));
+        BTreeSet::from_iter(nodes.iter().flat_map(|it| files_below(it)))
+    };
+    let before = stored();
+    let id = cluster.submit(PRIMARY, &edit);
+    job(&cluster, &id);
+
+    cluster.cli(&["erase", "--job", &id, "--yes"]).ok();
+
+    assert_eq!(stored(), before);
+}
+
+#[test]
+fn the_command_names_a_bucket_that_keeps_old_versions() {
+    let Some(cluster) = Production::start_voters() else { return };
+    let erase = || cluster.cli(&["erase", "--tenant", "app", "--yes"]).text;
+    assert!(!erase().contains("old versions"));
+
+    let enable = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    let mut curl = std::process::Command::new("curl");
+    curl.args(["-fsS", "--noproxy", "*", "-X", "PUT", "--aws-sigv4", "aws:amz:us-east-1:s3"]);
+    curl.args(["-u", &format!("{}:{}", Minio::KEY_ID, Minio::SECRET), "-d", enable]);
+    curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+    curl.arg(format!("{}/{}?versioning=", cluster.minio.endpoint(), Minio::BUCKET));
+    assert!(curl.status().unwrap().success());
+
+    let text = erase();
+    assert!(text.contains("old versions") && text.contains(&cluster.minio.url()), "{text}");
 }

@@ -4,7 +4,7 @@ mod access;
 mod day_two;
 mod dial_out;
 mod disaster;
-mod erasure;
+pub(crate) mod erasure;
 mod fleet;
 mod gallery;
 mod half_broken;

@@ -7,10 +7,14 @@ use super::webhooks::{Receiver, delivered};
 use super::workers::{Frozen, add_model, assert_exits, until_leased};
 use super::*;
 use crate::released::assert_same_image;
-use crate::support::today;
+use crate::storage::results::doctor_reports;
+use crate::support::backups::archived;
+use crate::support::models::small_cat;
+use crate::support::{Cluster, Setup, risen, today};
 use atelier_testing::comfyui::{ComfyUi, Options, workflows};
 use atelier_testing::{Worker, lora};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -215,4 +219,35 @@ fn workers_can_be_replaced_before_the_nodes() {
         fleet.upgrade_during_jobs(node, &new[0]);
         assert_same_image(&fleet.generate(node, &input), &image);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_storage_gets_its_marker_by_itself_but_not_while_it_is_unmounted() {
+    let Some(program) = std::env::var_os("PREVIOUS_DAEMON").map(PathBuf::from) else {
+        return atelier_testing::skip("PREVIOUS_DAEMON is not set", "run `make upgrade`");
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let [point, nas] = ["mnt", "nas"].map(|name| folder.path().join(name));
+    fs::create_dir(&point).unwrap();
+    let settings = format!("[storage]\nurl = 'file://{}'\n", point.display());
+    let mut cluster = Cluster::start(Setup { peers: 1, program, settings, ..Setup::default() });
+    let client = cluster.client().with_keep(true);
+    risen(&client, atelier_state::features::ARCHIVE).await;
+    let keep = async |seed| client.run(&small_cat().seed(seed), |_, _| ()).await.unwrap().0.id();
+    archived(&client, keep(0).await).await;
+
+    cluster.terminate(1);
+    fs::rename(&point, &nas).unwrap();
+    fs::create_dir(&point).unwrap();
+    cluster.upgrade(1, today());
+    cluster.start_all();
+    risen(&client, atelier_raft::codec::SNAPSHOT_FORMAT).await;
+    let waiting = keep(1).await;
+    doctor_reports(&cluster, "storage", "marker");
+    assert_eq!(fs::read_dir(&point).unwrap().count(), 0);
+
+    fs::rename(&nas, &point).unwrap();
+    archived(&client, waiting).await;
+    let names = fs::read_dir(&point).unwrap().map(|entry| entry.unwrap().path());
+    assert_eq!(names.filter(|it| it.extension().is_some_and(|it| it == "marker")).count(), 1);
 }

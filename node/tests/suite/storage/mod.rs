@@ -1,10 +1,12 @@
 //! Backups and kept results of real nodes in a real S3 server.
 
 mod kills;
+mod marker;
 mod proxy;
 mod restore;
-mod results;
+pub(crate) mod results;
 mod schedule;
+mod weaker_backup;
 
 use std::process::{Command, Output};
 use std::sync::Arc;

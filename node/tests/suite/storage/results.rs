@@ -113,7 +113,7 @@ fn findings(cluster: &Cluster, check: &str) -> Vec<Value> {
 
 /// Waits until a check of `atelier doctor` fails with a cause.
 #[track_caller]
-fn doctor_reports(cluster: &Cluster, check: &str, cause: &str) {
+pub(crate) fn doctor_reports(cluster: &Cluster, check: &str, cause: &str) {
     let start = Instant::now();
     loop {
         let found = findings(cluster, check);

@@ -10,7 +10,7 @@ import * as cli from "./cli";
 import { config } from "./state";
 
 /** These have at most one item. */
-const SINGLE = ["comfy.pool", "labels.producer", "webhooks.public_url"];
+const SINGLE = ["comfy.pool", "comfy.upload_names", "labels.producer", "webhooks.public_url"];
 
 export function ListRow({ list, version }: { list: ListSetting; version: number }) {
   const texts = t.value;

@@ -23,6 +23,7 @@ import { warningInChinese } from "./warnings";
 const settings: Record<string, string> = {
   "archive.backlog_max": "最多可有多少个已成功的任务等待归档；达到后，新的保留请求会被拒绝",
   "archive.keep": "把该租户每个新任务的结果归档到对象存储",
+  "comfy.upload_names": "content：上传返回的名称由文件内容决定；client 或留空：使用客户端给出的名称",
   "comfy.pool": "根路径和 /api 下的 ComfyUI 路由所使用的池；留空：唯一的 ComfyUI 池",
   "health.breaker_failures": "连续失败多少次尝试后打开工作节点的熔断器；0：从不",
   "health.breaker_open_s": "退出调度或过慢的工作节点等待多久后接受探测",

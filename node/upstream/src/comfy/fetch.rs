@@ -82,6 +82,7 @@ impl<'a> Fetch<'a> {
         manifest.add_sent(files).map_err(refused)?;
         self.warnings.extend(previews_dropped(manifest.dropped_previews.len()));
         let sources = self.measure(&manifest.files, contents).await?;
+        self.delivery.reserve(stored_bytes(&sources)).await?;
 
         let since = self.prompt.made;
         let on_disk = sources.iter().filter(|it| it.content.is_none());
@@ -111,6 +112,7 @@ impl<'a> Fetch<'a> {
         }
 
         let has_foreign_file = contents.iter().any(|it| is_foreign(it, &self.prompt.id));
+        self.warnings.extend(has_foreign_file.then(foreign_file));
         let first = manifest.files.len() - contents.len();
         contents.push(manifest.to_bytes().map_err(refused)?.into());
         let outputs = contents.into_iter().zip(first..);
@@ -137,8 +139,7 @@ impl<'a> Fetch<'a> {
             sources.push(Source { file: file.clone(), bytes, content });
         }
 
-        let total: u64 = sources.iter().map(|it| it.bytes + OVERHEAD_BYTES).sum();
-        match total <= PACKED_BYTES_MAX {
+        match stored_bytes(&sources) <= PACKED_BYTES_MAX {
             true => Ok(sources),
             false => Err(too_large("the workflow's result", PACKED_BYTES_MAX)),
         }
@@ -285,6 +286,11 @@ impl Delivery for InMemory {
     }
 }
 
+/// Returns the most that these files take in the cluster.
+fn stored_bytes(sources: &[Source]) -> u64 {
+    sources.iter().map(|it| it.bytes + OVERHEAD_BYTES).sum()
+}
+
 fn output(index: usize, data: Bytes, warnings: Vec<Warning>) -> Output {
     Output { image: index as u32, media_type: media_type(&data).to_owned(), data, warnings }
 }
@@ -317,6 +323,17 @@ fn previews_dropped(count: usize) -> Option<Warning> {
             "the result lacks its last {count} previews; save the images that you need"
         ),
     })
+}
+
+fn foreign_file() -> Warning {
+    Warning {
+        code: "foreign_file".to_owned(),
+        field: "workflow".to_owned(),
+        message:
+            "an image of the result was saved by another prompt; unless the workflow copies an \
+                  earlier image, give each server its own --output-directory"
+                .to_owned(),
+    }
 }
 
 fn too_large(what: &str, limit: u64) -> Failure {

@@ -59,6 +59,12 @@ impl Request {
             let text = "strength was ignored: SGLang does not have it".to_owned();
             warnings.push(warning("pool_field_ignored", "strength", text));
         }
+        if dialect == Dialect::VllmOmni && images > 1 {
+            let text =
+                "vLLM-Omni uses one seed for all images, so seed + 1 does not reproduce the second";
+            let (field, message) = ("seed".to_owned(), text.to_owned());
+            warnings.push(Warning { code: "pool_seed_shared".to_owned(), field, message });
+        }
         if dialect == Dialect::SdCpp {
             prompt += &sd_cpp_block(&sampling)?;
         }

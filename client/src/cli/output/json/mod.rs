@@ -84,6 +84,8 @@ pub(crate) enum Body {
         kept_jobs: Option<u64>,
         named_files: u64,
         backups: Vec<crate::cli::erase::RemainingBackup>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        versioned_storage: Option<String>,
     },
     Deleted {
         deleted: Vec<String>,

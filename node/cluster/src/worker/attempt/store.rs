@@ -9,7 +9,9 @@ use atelier_artifacts::KeepError;
 use atelier_engine::port::{EngineError, EngineState, Output, WorkError};
 use atelier_engine::text_to_image::JobSpec;
 use atelier_state::part::Part;
+use atelier_state::pools::Protocol;
 use atelier_state::{Command, Complete, Warning, features, warning};
+use atelier_workflow::Manifest;
 use futures_util::StreamExt;
 use std::time::Duration;
 
@@ -19,7 +21,7 @@ const DEFAULTS_WAIT_MAX: Duration = Duration::from_secs(5);
 impl Attempt<'_> {
     pub(super) async fn store(
         self,
-        Generated { mut outputs, consumed }: Generated,
+        Generated { mut outputs, mut consumed }: Generated,
         checkpointer: &mut Checkpointer<'_>,
         delivery: &PoolDelivery,
     ) -> Result<Command, WorkError> {
@@ -33,16 +35,19 @@ impl Attempt<'_> {
             labels::apply(&*parts.link, file).await;
         }
         let warnings = warnings(&parts.link.part(&[]), &outputs);
+        let is_workflow = Protocol::of_kind(&self.job.kind) == Some(Protocol::ComfyUi);
+        if is_workflow && parts.link.part(&[]).features >= features::RECORDED_FACTS {
+            consumed.packed_files = packed_files(&outputs);
+        }
 
         let stored = async {
             match is_of_pool {
                 true => delivery.finish(outputs).await,
-                false => checkpointer.finish(outputs).await,
+                false => checkpointer.finish(outputs).await.map_err(|error| storage_error(&error)),
             }
         };
         let artifacts = match self.orders.stop.run_until_cancelled(stored).await {
-            Some(Ok(artifacts)) => artifacts,
-            Some(Err(error)) => return Err(storage_error(&error)),
+            Some(stored) => stored?,
             None => return Err(EngineError::Stopped.into()),
         };
 
@@ -74,12 +79,18 @@ impl Attempt<'_> {
     }
 }
 
-fn storage_error(error: &KeepError) -> WorkError {
+pub(in crate::worker) fn storage_error(error: &KeepError) -> WorkError {
     tracing::warn!(%error, "cannot store the images");
     match error {
         KeepError::TooLarge(_) => EngineError::Refused(error.to_string()).into(),
         _ => WorkError::storage(error.to_string()),
     }
+}
+
+/// Counts the packed files of a workflow's result, whose last output is its manifest.
+fn packed_files(outputs: &[Output]) -> u32 {
+    let manifest = outputs.last().and_then(|last| Manifest::parse(&last.data).ok());
+    manifest.map_or(0, |manifest| manifest.packed.len() as u32)
 }
 
 /// Whether a model's defaults are missing, and it is a version or is about to become the first.

@@ -3,9 +3,14 @@
 use super::level::{check_format, state_after};
 use super::*;
 use atelier_state::RaiseFeatures;
+use atelier_state::cluster::ClusterChange;
+use atelier_state::erasure::{ErasureStep, Scope};
+use atelier_state::file_names::NameFile;
 use atelier_state::history::HistoryChange;
+use atelier_state::pools::PoolChange;
 use atelier_state::registry::{Blob, Manifest, NodeModels, RegistryChange, VariantOrigin};
 use atelier_state::requests::RequestId;
+use atelier_state::space::SpaceClaim;
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry27.txt");
 const GOLDEN_DIGEST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/entry27-digest.txt");
@@ -44,6 +49,7 @@ fn commands() -> Vec<(&'static str, Command)> {
     ]
     .into_iter()
     .chain(history())
+    .chain(files())
     .collect()
 }
 
@@ -60,6 +66,25 @@ fn history() -> [(&'static str, Command); 5] {
     ]
 }
 
+/// A storage is marked, a name is used and erased, and the job's next lease reserves space.
+fn files() -> Vec<(&'static str, Command)> {
+    let (job, node, token) = (JobId(1), NodeId(1), FencingToken(15));
+    let input = format!("{}-0000000000000000.png", Digest([2; 32]));
+    let name = NameFile::new("shop".into(), "input/a.png".into(), input, 9);
+    let erase = |step| Command::erase(&Scope::new("shop", Some(JobId(2))), step);
+    vec![
+        ("mark", Command::ChangeCluster(ClusterChange::MarkStorage(node, "file:///nas".into()))),
+        ("name", Command::pools(PoolChange::NameFile(name.clone()))),
+        ("use the name", Command::pools(PoolChange::UseName(name))),
+        ("release", Command::Release(atelier_state::Release { jobs: vec![job] })),
+        ("assign again", Command::Assign(Assign { job, node, incarnation: 1 })),
+        ("await space", Command::ClaimSpace(job, token, SpaceClaim::Await(8))),
+        ("reserve space", Command::ClaimSpace(job, token, SpaceClaim::Reserve(9))),
+        ("erase", erase(ErasureStep::Begin(12, Author::default()))),
+        ("drop names", erase(ErasureStep::DropNames(vec![Digest([2; 32])]))),
+    ]
+}
+
 #[test]
 fn bytes_of_format_27_are_those_of_the_golden_file() {
     let state = check_format(GOLDEN, &[], &commands());
@@ -67,6 +92,8 @@ fn bytes_of_format_27_are_those_of_the_golden_file() {
     let origins = state.registry().versions.iter().map(|it| it.manifest.variant_origin());
     assert!(origins.eq([VariantOrigin::Guess, VariantOrigin::Setting].map(Some)));
     assert_eq!((state.lease_history(JobId(1))[0].resumed, state.events().count()), ((1, 4), 1));
+    assert_eq!(state.reserved_bytes(JobId(1)), 9);
+    assert_eq!(state.named_file("shop", "input/a.png").map(|it| it.bytes), Some(0));
 }
 
 #[test]

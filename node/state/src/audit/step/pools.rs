@@ -132,6 +132,10 @@ fn came_about(change: &PoolChange, before: &State, after: &State) -> bool {
             waits(after) == waits(before).saturating_sub(1)
         }
         PoolChange::NameFile(order) => after.file_names(&order.tenant).is_some(),
+        PoolChange::UseName(order) => {
+            let file = after.named_file(&order.tenant, &order.name);
+            file.is_none_or(|file| file.input != order.input || !file.is_unused)
+        }
     }
 }
 

@@ -28,6 +28,7 @@ pub(super) fn is_same(before: &State, after: &State) -> bool {
         && before.served == after.served
         && before.pools == after.pools
         && before.keys.forgotten.diff(&after.keys.forgotten).next().is_none()
+        && before.keys.api_keys == after.keys.api_keys
         && before.settings == after.settings
         && before.marked == after.marked
         && before.trail == after.trail
@@ -292,7 +293,8 @@ impl Step<'_> {
         ensure(may_authorize || before.auth == after.auth, Invariant::S8, || {
             format!("the access policy changed by {:?}", self.command)
         })?;
-        let may_report = may_remove || matches!(self.command, Command::ChangeCluster(_));
+        let may_report =
+            may_remove || is_risen || matches!(self.command, Command::ChangeCluster(_));
         let keeps_id = [0, after.cluster.id].contains(&before.cluster.id);
         ensure(keeps_id && (may_report || before.cluster == after.cluster), Invariant::S8, || {
             format!("the cluster's id or storage changed by {:?}", self.command)
@@ -371,6 +373,9 @@ impl Step<'_> {
             Command::OfferSlot(job, token) => {
                 let lease = after.job(*job).and_then(Job::lease).filter(|it| it.token == *token);
                 lease.is_some_and(|lease| after.offers.contains(&(lease.node, *job)))
+            }
+            Command::ClaimSpace(job, _, claim) => {
+                after.setbacks(*job).is_some_and(|it| it.result_bytes == claim.bytes())
             }
             Command::Mark => after.marked == after.applied,
             Command::Charge(charge) => after.usage.charged.contains(&charge.job),

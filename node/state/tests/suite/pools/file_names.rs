@@ -57,3 +57,21 @@ fn a_tenant_with_too_many_names_loses_only_its_own() {
     assert!(greedy.len() == TENANT_NAMES_MAX && !greedy.contains_key("0"));
     assert_eq!(names(&state, "shop"), "logo=a");
 }
+
+#[test]
+fn a_name_records_that_its_earlier_file_was_never_used() {
+    let mut rig = Rig::at_level(27);
+    let mut replaced_unused = Vec::new();
+    // The use of `a` arrives late, and says nothing about `b`.
+    for (input, replaces, used) in
+        [("a", "", "a"), ("b", "a", "a"), ("c", "b", "c"), ("d", "c", "")]
+    {
+        rig.apply(&order("shop", "logo", input, replaces));
+        let used = NameFile::new("shop".into(), "logo".into(), used.into(), 10);
+        rig.apply(&Command::pools(PoolChange::UseName(used)));
+        replaced_unused.push(rig.state.named_file("shop", "logo").expect("named").replaced_unused);
+    }
+
+    assert_eq!(replaced_unused, [false, false, true, false]);
+    assert_eq!(State::from_snapshot(rig.state.to_snapshot()).as_ref(), Ok(&rig.state));
+}

@@ -7,7 +7,7 @@ use atelier_state::capacity::WorkerMemory;
 use atelier_state::cluster::{ClusterChange, StorageReport};
 use atelier_state::fleet::{FleetChange, ModelDefaults};
 use atelier_state::limits::FEATURES;
-use atelier_state::space::Space;
+use atelier_state::space::{Space, SpaceClaim};
 use atelier_state::usage::{Charge, Consumption};
 use atelier_state::webhooks::{Delivery, Failure, Target};
 use atelier_state::{
@@ -79,7 +79,14 @@ pub(super) fn generators() -> [(&'static str, BoxedStrategy<Op>); Command::KINDS
         ("Identified", identified.boxed()),
         ("LoseLease", (job(), token()).prop_map(|(job, token)| Op::LoseLease(job, token)).boxed()),
         ("ChangeHistory", history_changes().boxed()),
+        ("ClaimSpace", claims().boxed()),
     ]
+}
+
+fn claims() -> impl Strategy<Value = Op> {
+    let claim =
+        select(vec![SpaceClaim::Reserve(100), SpaceClaim::Reserve(900), SpaceClaim::Await(900)]);
+    (job(), token(), claim).prop_map(|(job, token, claim)| Op::ClaimSpace(job, token, claim))
 }
 
 /// Random steps at the newest feature level. Half of them keep jobs moving.
@@ -113,7 +120,10 @@ fn offers() -> impl Strategy<Value = Vec<Step>> {
     super::steps().prop_map(|mut steps| {
         for step in &mut steps {
             if let Op::Fail(job, token, ..) | Op::Revoke(job, token) = step.op.clone() {
-                step.op = Op::OfferSlot(job, token);
+                step.op = match job.0 % 2 {
+                    0 => Op::OfferSlot(job, token),
+                    _ => Op::ClaimSpace(job, token, SpaceClaim::Reserve(100)),
+                };
             }
         }
         let op = Op::Plain(Command::RaiseFeatures(RaiseFeatures { level: FEATURES }));
@@ -252,6 +262,7 @@ fn cluster_changes() -> impl Strategy<Value = Command> {
             Space::new(free, store)
         )),
         any::<u64>().prop_map(ClusterChange::Restore),
+        (node(), text()).prop_map(|(node, url)| ClusterChange::MarkStorage(node, url)),
         erasure_steps(),
     ]
     .prop_map(Command::ChangeCluster)
@@ -266,6 +277,7 @@ fn erasure_steps() -> impl Strategy<Value = ClusterChange> {
         Just(ErasureStep::AddFiles(vec![atelier_state::Digest([1; 32])])),
         (node(), index()).prop_map(|(node, index)| ErasureStep::Cleared(node, index)),
         index().prop_map(ErasureStep::Finish),
+        Just(ErasureStep::DropNames(vec![atelier_state::Digest([1; 32])])),
     ];
     let job = proptest::option::of((1..4_u128).prop_map(atelier_state::JobId));
     (text(), job, step).prop_map(|(tenant, job, step)| {

@@ -32,10 +32,9 @@ pub(super) fn changes() -> impl Strategy<Value = Op> {
             plain(PoolChange::ReportContents(node, Digest([contents; 32])))
         }),
         node().prop_map(move |node| plain(PoolChange::StopAwaiting(node))),
-        (name(), name(), name()).prop_map(move |(tenant, name, input)| {
-            plain(PoolChange::NameFile(atelier_state::file_names::NameFile::new(
-                tenant, name, input, 1,
-            )))
+        (name(), name(), name(), any::<bool>()).prop_map(move |(tenant, name, input, is_use)| {
+            let order = atelier_state::file_names::NameFile::new(tenant, name, input, 1);
+            plain(if is_use { PoolChange::UseName(order) } else { PoolChange::NameFile(order) })
         }),
     ]
 }

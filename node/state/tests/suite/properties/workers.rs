@@ -72,7 +72,10 @@ fn is_work(command: &Command) -> bool {
             use PoolChange::{Register, ReportCatalog, ReportContents};
             matches!(**it, Register(..) | ReportCatalog(..) | ReportContents(..))
         }
-        Command::OfferSlot(..) | Command::Defer(..) | Command::LoseLease(_) => true,
+        Command::OfferSlot(..)
+        | Command::ClaimSpace(..)
+        | Command::Defer(..)
+        | Command::LoseLease(_) => true,
         Command::ChangeHistory(it) => {
             matches!(it, atelier_state::history::HistoryChange::Resume { .. })
         }

@@ -11,6 +11,7 @@ export const findings: Record<string, string> = {
   check_disk: "磁盘空间",
   check_certificate: "证书",
   check_backup: "备份",
+  check_storage: "存储",
   check_archive: "归档",
   check_erasures: "彻底删除",
   check_webhooks: "Webhook 回调",
@@ -106,6 +107,12 @@ export const findings: Record<string, string> = {
   fix_archive:
     "请修复对象存储，或启动持有图片的节点；归档会自动继续。图片已丢失的任务可用 `atelier job keep --undo ID` 释放",
   archive_needs_level: "在功能级别 {level}，只有旧版本的节点会归档；本节点需要级别 {needed}",
+  marker_missing:
+    "{storage} 缺少本集群的标记，可能未挂载、已被清空或是另一个存储；备份、保留结果和擦除都在等待",
+  fix_marker_in_directory:
+    "请挂载该存储，节点无需重启。只有在其内容确已永久丢失时，才可创建空文件 {path} 来接受它",
+  fix_marker_in_bucket:
+    "请检查 storage.endpoint。只有在存储桶内容确已永久丢失时，才可上传空对象 {url} 来接受它",
   fix_archive_level: "请升级或移除其余成员；等待归档的任务不会被清除",
   fix_archive_storage: "请在每个节点上设置 storage.url，并依次重启",
   webhooks_current: "没有等待投递的 Webhook",

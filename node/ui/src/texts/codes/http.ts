@@ -98,7 +98,7 @@ export const http: Record<string, string> = {
   upload_name_ignored:
     "工作流使用了名称“{original}”，但该上传文件的名称是 {name}；请在工作流中使用 /upload/image 返回的名称",
   upload_expired:
-    "上传的文件“{name}”已为该租户更新的文件腾出空间；请重新上传。管理员可以调高 uploads.tenant_mb_max",
+    "上传的文件“{name}”已被擦除，或已为该租户更新的文件腾出空间；请重新上传。管理员可以调高 uploads.tenant_mb_max",
   file_only_downloadable: "该文件超过 {limit} 字节，只能下载；请使用更小的文件",
   mask_of_other_size: "蒙版为 {mask} 像素，而原图为 {image}；请发送尺寸相同的蒙版",
   comfy_job_not_found: "该租户没有提示 {id}；它可能已被删除",

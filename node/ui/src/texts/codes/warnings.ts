@@ -44,6 +44,10 @@ export const warnings: Record<string, string> = {
     "蒙版的灰色区域已取整为黑或白；将 mask_mode 设为 soft 可按灰度混合，设为 hard 则不再提示",
   upscale_stretches: "放大会把 {from} 拉伸为 {to}；使用倍数可保持宽高比",
   control_has_no_step: "ControlNet 不起作用：control_start 和 control_end 之间没有实际运行的步骤",
+  upload_name_is_text:
+    "节点 {node} 的输入 {input} 是文本，因此其中的“{name}”不指向同名的上传文件；如需加载该文件，请在加载节点自己的输入中填写其名称",
+  upload_overwritten:
+    "上传文件“{name}”的旧内容尚未被任何任务使用就已被覆盖，本任务使用的是最新内容；请为每个文件使用不同的名称，或设置 comfy.upload_names=content",
   workflow_credential_removed:
     "已从 extra_data 中移除 {field}，以免它进入备份；付费 API 节点需要在池的 worker 上设置 engine.comfy_org_key_file",
   workflow_option_ignored: "已忽略 {field}：工作流的模型、提示词和种子由其节点图决定",

@@ -1,0 +1,169 @@
+//! Records on the disk whose each file is.
+//!
+//! The state knows a file only while a job or a name refers to it. The records also cover uploads,
+//! the outputs of running and interrupted attempts, and what a purge has left. They travel with every
+//! copy. A file of an earlier release has none, and belongs to the jobs that name it.
+
+mod record;
+
+pub(crate) use record::{FileOwner, Holder};
+
+use crate::Artifacts;
+use atelier_ports::blob_store::ShelfError;
+use atelier_proto::peer::v1::FindArtifactsRequest;
+use atelier_state::{Digest, State};
+use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use tokio::sync::MutexGuard;
+
+/// The records of one file beyond which those of ended attempts and of originals are dropped.
+const RECORDS_MAX: usize = 32;
+
+/// A file that is being stored or copied.
+pub(crate) struct Transfer {
+    pub(crate) digest: Digest,
+    pub(crate) owners: Vec<FileOwner>,
+    /// The tenant against whose upload limit the receivers count it.
+    pub(crate) uploader: Option<Arc<str>>,
+}
+
+/// The transfers and the deletions of this node.
+#[derive(Default)]
+pub(crate) struct Traffic {
+    transfers: Mutex<Vec<Weak<Transfer>>>,
+    /// By a digest's first byte. A file and its owners change under one of them.
+    locks: [tokio::sync::Mutex<()>; 32],
+}
+
+/// Whose a file is, to a caller that sees some tenants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Ownership {
+    /// No member has a record of it.
+    Unrecorded,
+    /// None of those tenants has uploaded it.
+    Foreign,
+    /// The same, as far as the members have responded.
+    Unknown,
+    /// An erasure of one of those tenants covers it.
+    Erased,
+    /// One of them has uploaded it, and no erasure covers that upload.
+    Uploaded,
+}
+
+impl Traffic {
+    pub(crate) fn transfers(&self) -> Vec<Arc<Transfer>> {
+        self.transfers.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    pub(crate) async fn lock(&self, file: Digest) -> MutexGuard<'_, ()> {
+        self.locks[usize::from(file.0[0]) % self.locks.len()].lock().await
+    }
+}
+
+impl Artifacts {
+    /// Finds out whose a file is. It asks the other members unless this node shows an upload.
+    pub async fn ownership(&self, file: Digest, sees: impl Fn(&str) -> bool) -> Ownership {
+        let judge = |records: Option<Vec<String>>| {
+            let Some(records) = records else { return Ownership::Unknown };
+            let state = self.state();
+            let of_owner = |owner: FileOwner| match sees(&owner.tenant) {
+                true if owner.is_erased(&state, file) => Ownership::Erased,
+                true if owner.is_upload() => Ownership::Uploaded,
+                _ => Ownership::Foreign,
+            };
+            decoded(&records).map(of_owner).max().unwrap_or(Ownership::Unrecorded)
+        };
+        let mut found = judge(self.parts.shelf.owners(file).await.ok().map(Vec::from_iter));
+
+        let (status, unresponsive) = (self.parts.status.borrow().clone(), self.unresponsive());
+        let ask = |node| {
+            let is_down = unresponsive.contains(node);
+            let question =
+                FindArtifactsRequest { owners: true, ..self.question([file].into_iter()) };
+            let reply = self.ask(*node, question, self.settings.call);
+            async move { if is_down { None } else { reply.await.ok().map(|it| it.owners) } }
+        };
+        let others = status.addresses.keys().filter(|node| **node != status.node);
+        let mut replies = FuturesUnordered::from_iter(others.map(ask));
+        while found != Ownership::Uploaded
+            && let Some(records) = replies.next().await
+        {
+            found = found.max(judge(records));
+        }
+        found
+    }
+
+    /// Begins a transfer, which an erasure of its file waits for.
+    ///
+    /// # Errors
+    /// If an erasure covers all of its owners. Its receiver may have cleared that erasure already.
+    pub(crate) fn begin_transfer(&self, transfer: Transfer) -> Result<Arc<Transfer>, ShelfError> {
+        let transfer = Arc::new(transfer);
+        let mut transfers = self.traffic.transfers.lock();
+        transfers.retain(|known| known.strong_count() > 0);
+        transfers.push(Arc::downgrade(&transfer));
+        drop(transfers);
+
+        let (state, Transfer { digest, owners, .. }) = (self.state(), &*transfer);
+        if !owners.is_empty() && owners.iter().all(|owner| owner.is_erased(&state, *digest)) {
+            let what = format!("cannot store {digest}");
+            return Err(ShelfError::Medium { what, error: "it is being erased".to_owned() });
+        }
+        Ok(transfer)
+    }
+
+    /// Writes a file to this node's store, after its owners.
+    pub(crate) async fn write(&self, transfer: &Transfer, bytes: Bytes) -> Result<(), ShelfError> {
+        let (shelf, digest, length) = (&self.parts.shelf, transfer.digest, bytes.len() as u64);
+        let _lock = self.traffic.lock(digest).await;
+        if transfer.owners.is_empty() {
+            return shelf.put(digest, bytes).await;
+        }
+
+        let before = self.owners_here(digest).await?;
+        self.set_owners(digest, &merged(&self.state(), &before, &transfer.owners)).await?;
+        if let Err(error) = shelf.put(digest, bytes).await {
+            // The first error says more.
+            let _ = self.set_owners(digest, &before).await;
+            return Err(error);
+        }
+        self.lease_files.note(transfer, length);
+        Ok(())
+    }
+
+    pub(crate) async fn owners_here(&self, file: Digest) -> Result<Vec<FileOwner>, ShelfError> {
+        Ok(decoded(&self.parts.shelf.owners(file).await?).collect())
+    }
+
+    pub(crate) async fn set_owners(
+        &self,
+        file: Digest,
+        owners: &[FileOwner],
+    ) -> Result<(), ShelfError> {
+        self.parts.shelf.set_owners(file, owners.iter().map(FileOwner::encode).collect()).await
+    }
+}
+
+/// Reads records, and skips those of a later release.
+pub(crate) fn decoded<'a>(
+    records: impl IntoIterator<Item = &'a String>,
+) -> impl Iterator<Item = FileOwner> {
+    records.into_iter().filter_map(|record| FileOwner::decode(record))
+}
+
+/// Adds owners to a file's. Of a tenant's uploads, only the newest stays.
+fn merged(state: &State, before: &[FileOwner], added: &[FileOwner]) -> Vec<FileOwner> {
+    let is_crowded = before.len() >= RECORDS_MAX;
+    let stays = |owner: &&FileOwner| !is_crowded || owner.is_upload() || owner.is_running(state);
+    let all = BTreeSet::from_iter(before.iter().filter(stays).chain(added));
+
+    let mut owners = Vec::from_iter(all.into_iter().rev().cloned());
+    owners.dedup_by(|older, newer| {
+        older.is_upload() && newer.is_upload() && older.tenant == newer.tenant
+    });
+    owners
+}

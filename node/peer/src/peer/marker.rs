@@ -1,0 +1,309 @@
+//! Lets a node use its object storage only if that has the cluster's marker.
+//!
+//! A bare mount point looks like an empty storage. What is written to it is hidden once the file
+//! system is mounted, and what is not found in it is not gone.
+//!
+//! | The state has | The storage is used if | Before the first write |
+//! |---|---|---|
+//! | a marker | it has that object | |
+//! | a storage of an earlier release | it has data, is surely mounted, or was never written to | the node writes a marker, and records it |
+//! | nothing | always, as a new one | the same |
+//!
+//! A marker is an empty object, so an operator accepts an emptied storage by creating it. Its name
+//! has the node that wrote it: if two mark at once, and one lacks the mount, only one counts.
+
+use super::{Shared, Stage};
+use atelier_api::Leader as WayToLeader;
+use atelier_cluster::proposer::Proposer;
+use atelier_ports::blobs::{BlobError, BlobFault, BlobStore, Listed};
+use atelier_ports::view::ViewHandle;
+use atelier_state::cluster::{ClusterChange, Marker};
+use atelier_state::mutants::FeatureBug;
+use atelier_state::{Archive, Command, NodeId, State, features};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// The folders that a cluster writes.
+const FOLDERS: [&str; 4] = ["backups", "index", "models", "results"];
+/// How long a bucket's marker counts as seen. Unlike a directory, a bucket hides nothing later.
+const BUCKET_VERIFIED_FOR: Duration = Duration::from_secs(60);
+/// The timeout of a request to the leader.
+const REQUEST_MAX: Duration = Duration::from_secs(5);
+/// Between two attempts to mark a storage.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// A storage whose every call verifies the marker.
+pub(super) struct MarkedStorage {
+    store: Arc<dyn BlobStore>,
+    view: ViewHandle,
+    node: NodeId,
+    leader: WayToLeader,
+    proposer: Proposer,
+    /// By the node's clock, in seconds.
+    verified_until_s: AtomicU64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Access {
+    Read,
+    Write,
+}
+
+enum Unverified {
+    /// The storage lacks the object with this name.
+    Missing(String),
+    Failed(BlobError),
+}
+
+impl From<BlobError> for Unverified {
+    fn from(error: BlobError) -> Unverified {
+        Unverified::Failed(error)
+    }
+}
+
+impl Shared {
+    /// Marks the storage, so that this does not wait for the first write.
+    pub(super) fn start_marking(&self) {
+        let Some(storage) = self.storage.clone() else { return };
+        self.tasks.spawn_loop(Stage::Loops, "storage marker", async move {
+            while !storage.try_to_mark().await {
+                storage.leader.clock.sleep(RETRY).await;
+            }
+            std::future::pending().await
+        });
+    }
+}
+
+impl MarkedStorage {
+    pub(super) fn new(
+        store: Arc<dyn BlobStore>,
+        node: NodeId,
+        leader: WayToLeader,
+        proposer: Proposer,
+    ) -> Arc<MarkedStorage> {
+        let (view, verified_until_s) = (leader.log.view_handle(), AtomicU64::new(0));
+        Arc::new(MarkedStorage { store, view, node, leader, proposer, verified_until_s })
+    }
+
+    /// Marks a new directory while the state cannot record markers. Once a node has reported it,
+    /// it would look like an old one that is unmounted.
+    pub(super) async fn mark_before_report(&self) {
+        let marking = async {
+            let state = self.current_state().await.ok()?;
+            let is_new = !has_markers(&state) && state.marker_of(self.location()).is_none();
+            let name = marker_name(&state, Marker::Awaited);
+            drop(state);
+
+            (is_new && self.store.may_be_unmounted().await).then_some(())?;
+            self.store.put(&name, Bytes::new()).await.ok()
+        };
+        if !has_markers(&self.view.state()) {
+            self.leader.clock.timeout(REQUEST_MAX, marking).await;
+        }
+    }
+
+    /// Returns whether the storage has a marker by now.
+    async fn try_to_mark(&self) -> bool {
+        let (state, location) = (self.view.state(), self.location());
+        if state.marker_of(location).and_then(Marker::writer).is_some() {
+            return true;
+        }
+
+        let cluster = state.cluster();
+        let is_due = has_markers(&state)
+            && cluster.storage.get(&self.node).is_some_and(|it| it.location == location)
+            && cluster.other_location(self.node, location).is_none();
+        drop(state);
+        if is_due && let Err(error) = self.check(Access::Write).await {
+            tracing::debug!(%error, "the storage has no marker yet");
+        }
+        false
+    }
+
+    async fn verify(&self, access: Access) -> Result<(), Unverified> {
+        let mut state = self.view.state();
+        if state.cluster().id == 0 || FeatureBug::MarkerUnchecked.is_on() {
+            return Ok(());
+        }
+
+        if state.marker_of(self.location()).and_then(Marker::writer).is_none() {
+            if access == Access::Read || !has_markers(&state) {
+                return self.recognise(&state).await;
+            }
+            drop(state);
+            state = self.mark().await?;
+        }
+
+        let name = marker_name(&state, state.marker_of(self.location()).unwrap_or(Marker::Awaited));
+        drop(state);
+        self.store.get(&name).await?.ok_or(Unverified::Missing(name))?;
+        if !self.is_directory() {
+            let until = self.leader.clock.now() + BUCKET_VERIFIED_FOR;
+            self.verified_until_s.store(until.as_secs(), Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Checks that a storage without a marker is not the bare mount point of one with data.
+    async fn recognise(&self, state: &State) -> Result<(), Unverified> {
+        if state.marker_of(self.location()).is_none() || !self.store.may_be_unmounted().await {
+            return Ok(());
+        }
+
+        let name = marker_name(state, Marker::Awaited);
+        let has_data = self.store.folders("").await?.iter().any(|it| FOLDERS.contains(&&**it));
+        if has_data || !may_have_written(state) || self.store.get(&name).await?.is_some() {
+            return Ok(());
+        }
+        Err(Unverified::Missing(name))
+    }
+
+    /// Writes and records a marker, unless another node has. Returns a state that has one.
+    async fn mark(&self) -> Result<State, Unverified> {
+        let (state, location) = (self.current_state().await?, self.location());
+        if state.marker_of(location).and_then(Marker::writer).is_some() {
+            return Ok(state);
+        }
+        self.recognise(&state).await?;
+        let name = marker_name(&state, Marker::WrittenBy(self.node));
+        drop(state);
+
+        self.store.put(&name, Bytes::new()).await?;
+        let record = Command::ChangeCluster(ClusterChange::MarkStorage(self.node, location.into()));
+        let recorded = self.proposer.propose_within(record, REQUEST_MAX).await;
+        recorded.map_err(|error| self.not_recorded(error))?;
+        Ok(self.current_state().await?)
+    }
+
+    async fn current_state(&self) -> Result<State, BlobError> {
+        let index = self.leader.last_index(REQUEST_MAX).await;
+        let index = index.map_err(|_| self.not_recorded("no leader responds"))?;
+
+        let mut view = self.view.clone();
+        let reached = self.leader.clock.timeout(REQUEST_MAX, view.reached(index)).await;
+        reached.and_then(Result::ok).ok_or_else(|| self.not_recorded("this node is behind"))?;
+        Ok(view.state())
+    }
+
+    async fn check(&self, access: Access) -> Result<(), BlobError> {
+        if self.leader.clock.now().as_secs() < self.verified_until_s.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.verify(access).await.map_err(|failure| match failure {
+            Unverified::Failed(error) => error,
+            Unverified::Missing(name) => self.failure(format!(
+                "it lacks the marker {name}, so it is unmounted or was emptied; see `atelier doctor`"
+            )),
+        })
+    }
+
+    /// Makes a call. A directory is verified afterwards too, since it may be unmounted meanwhile.
+    fn call<'a, T: Send + 'a>(
+        &'a self,
+        access: Access,
+        call: impl FnOnce() -> BoxFuture<'a, Result<T, BlobError>> + Send + 'a,
+    ) -> BoxFuture<'a, Result<T, BlobError>> {
+        Box::pin(async move {
+            self.check(access).await?;
+            let output = call().await?;
+            if self.is_directory() {
+                self.check(access).await?;
+            }
+            Ok(output)
+        })
+    }
+
+    fn is_directory(&self) -> bool {
+        self.location().starts_with("file:")
+    }
+
+    fn not_recorded(&self, cause: impl std::fmt::Display) -> BlobError {
+        self.failure(format!("its marker is not recorded yet: {cause}"))
+    }
+
+    fn failure(&self, detail: String) -> BlobError {
+        BlobError { object: self.location().to_owned(), cause: BlobFault::Other, detail }
+    }
+}
+
+impl BlobStore for MarkedStorage {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
+        self.call(Access::Write, || self.store.put(name, bytes))
+    }
+
+    fn put_as<'a>(
+        &'a self,
+        name: &'a str,
+        bytes: Bytes,
+        media_type: Option<&'static str>,
+    ) -> BoxFuture<'a, Result<(), BlobError>> {
+        self.call(Access::Write, move || self.store.put_as(name, bytes, media_type))
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
+        self.call(Access::Read, || self.store.get(name))
+    }
+
+    fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
+        self.call(Access::Read, || self.store.list(directory))
+    }
+
+    fn list_page<'a>(
+        &'a self,
+        directory: &'a str,
+        after: &'a str,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
+        self.call(Access::Read, move || self.store.list_page(directory, after, limit))
+    }
+
+    fn folders<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
+        self.call(Access::Read, || self.store.folders(directory))
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
+        self.call(Access::Write, || self.store.delete(name))
+    }
+
+    fn keeps_deleted<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, bool> {
+        self.store.keeps_deleted(directory)
+    }
+
+    fn has_versions(&self) -> BoxFuture<'_, bool> {
+        self.store.has_versions()
+    }
+
+    fn missing_marker(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async {
+            let Err(Unverified::Missing(name)) = self.verify(Access::Read).await else {
+                return None;
+            };
+            self.verified_until_s.store(0, Ordering::Relaxed);
+            Some(format!("{}/{name}", self.location()))
+        })
+    }
+
+    fn location(&self) -> &str {
+        self.store.location()
+    }
+}
+
+fn has_markers(state: &State) -> bool {
+    state.features() >= features::RECORDED_FACTS
+}
+
+fn marker_name(state: &State, marker: Marker) -> String {
+    let writer = marker.writer().map(|node| format!("-{node}")).unwrap_or_default();
+    format!("cluster-{:016x}{writer}.marker", state.cluster().id)
+}
+
+/// Whether the cluster may have backups or kept results in its storage. A purged job leaves no trace
+/// of whether it was kept.
+fn may_have_written(state: &State) -> bool {
+    state.forgotten_count() > 0
+        || state.cluster().storage.values().any(|it| it.encryption.is_some())
+        || state.jobs().any(|(_, job)| job.archive == Archive::Archived)
+}
