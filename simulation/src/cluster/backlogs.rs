@@ -10,6 +10,7 @@ use atelier_ports::blob_store::{MemoryShelf, Shelf, ShelfError};
 use atelier_state::Digest;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -91,6 +92,7 @@ impl Plan {
 pub(super) struct FillingShelf {
     pub(super) images: MemoryShelf,
     pub(super) is_full: Arc<AtomicBool>,
+    pub(super) is_small: Arc<AtomicBool>,
     /// As with a quota, the disk reports free space while its writes fail.
     pub(super) has_quota: bool,
 }
@@ -120,7 +122,23 @@ impl Shelf for FillingShelf {
         self.images.remove(digest)
     }
 
+    fn owners(&self, digest: Digest) -> BoxFuture<'_, Result<BTreeSet<String>, ShelfError>> {
+        self.images.owners(digest)
+    }
+
+    fn set_owners(
+        &self,
+        digest: Digest,
+        owners: BTreeSet<String>,
+    ) -> BoxFuture<'_, Result<(), ShelfError>> {
+        self.images.set_owners(digest, owners)
+    }
+
     fn space(&self) -> BoxFuture<'_, Option<(u64, u64)>> {
+        if self.is_small.load(Ordering::SeqCst) {
+            return Box::pin(ready(Some(super::small_disks::space(&self.images))));
+        }
+
         // What is left of a full disk is the log's.
         let looks_full = self.is_full.load(Ordering::SeqCst) && !self.has_quota;
         let free_bytes = if looks_full { 1 << 20 } else { DISK_BYTES };

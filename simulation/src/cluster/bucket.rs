@@ -3,7 +3,7 @@
 use super::files::blob_of;
 use crate::checkers::storage::{Complete, Description, Storage};
 use crate::world::Rng;
-use atelier_ports::blobs::{BlobError, BlobFault, BlobStore, Listed};
+use atelier_ports::blobs::{BlobError, BlobFault, BlobStore, Listed, MemoryBlobs};
 use atelier_state::{Digest, JobId};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -15,6 +15,8 @@ use tokio::time::sleep;
 
 /// The value of `storage.url`.
 pub(super) const LOCATION: &str = "s3://simulated-bucket";
+/// The same where the storage is a directory.
+const DIRECTORY: &str = "file:///simulated-bucket";
 /// The number of the live cluster among the writers.
 pub(super) const LIVE: u64 = 0;
 
@@ -34,6 +36,8 @@ pub enum BucketFault {
     FailedCalls,
     /// A fifth of the calls take effect and then fail.
     LostReplies,
+    /// It is a directory, and the live cluster sees only its bare mount point.
+    Unmounted,
 }
 
 impl BucketFault {
@@ -50,6 +54,7 @@ impl BucketFault {
             BucketFault::Slow => "slow bucket",
             BucketFault::FailedCalls => "failed bucket calls",
             BucketFault::LostReplies => "lost bucket replies",
+            BucketFault::Unmounted => "unmounted storage",
         }
     }
 }
@@ -59,10 +64,13 @@ impl BucketFault {
 pub(crate) struct Bucket {
     shared: Arc<Mutex<Shared>>,
     writer: u64,
+    location: &'static str,
 }
 
 struct Shared {
     objects: BTreeMap<String, Bytes>,
+    /// What was written while the storage was unmounted.
+    mount_point: MemoryBlobs,
     /// `None` in a copy, which responds at once.
     rng: Option<Rng>,
     /// The longest latency without a fault, each way.
@@ -84,6 +92,7 @@ impl Bucket {
     fn holding(objects: BTreeMap<String, Bytes>, rng: Option<Rng>, keep_full: usize) -> Bucket {
         let shared = Shared {
             objects,
+            mount_point: MemoryBlobs::default(),
             rng,
             latency_ms: FAST_MS,
             fault: None,
@@ -92,12 +101,17 @@ impl Bucket {
             finished: Vec::new(),
             violation: None,
         };
-        Bucket { shared: Arc::new(Mutex::new(shared)), writer: LIVE }
+        Bucket { shared: Arc::new(Mutex::new(shared)), writer: LIVE, location: LOCATION }
+    }
+
+    /// Makes it a directory, which can be unmounted.
+    pub(super) fn into_directory(self) -> Bucket {
+        Bucket { location: DIRECTORY, ..self }
     }
 
     /// Returns another cluster's access to the same objects.
     pub(super) fn for_writer(&self, writer: u64) -> Bucket {
-        Bucket { shared: self.shared.clone(), writer }
+        Bucket { writer, ..self.clone() }
     }
 
     /// Returns a copy that has no faults.
@@ -150,12 +164,23 @@ impl Bucket {
         self.shared().violation.clone()
     }
 
+    /// Returns the bare mount point, if this cluster sees that instead of the objects.
+    fn mount_point(&self) -> Option<MemoryBlobs> {
+        let shared = self.shared();
+        let is_bare = self.writer == LIVE && shared.fault == Some(BucketFault::Unmounted);
+        is_bare.then(|| shared.mount_point.clone())
+    }
+
     async fn call<T>(
         &self,
         name: &str,
         work: impl FnOnce(&mut Shared) -> T,
     ) -> Result<T, BlobError> {
-        let (latency, fault) = self.shared().fate();
+        let (mut latency, fault) = self.shared().fate();
+        // A file system has it in its cache.
+        if name.ends_with(".marker") && self.location == DIRECTORY {
+            latency = Duration::ZERO;
+        }
         let failed = || {
             let (object, detail) = (format!("{LOCATION}/{name}"), "simulated".to_owned());
             Err(BlobError { object, cause: BlobFault::Unreachable, detail })
@@ -221,15 +246,24 @@ impl Shared {
 
 impl BlobStore for Bucket {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BlobError>> {
-        Box::pin(self.call(name, move |shared| shared.put(self.writer, name, bytes)))
+        match self.mount_point() {
+            Some(bare) => Box::pin(async move { bare.put(name, bytes).await }),
+            None => Box::pin(self.call(name, move |shared| shared.put(self.writer, name, bytes))),
+        }
     }
 
     fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
-        Box::pin(self.call(name, move |shared| shared.objects.get(name).cloned()))
+        match self.mount_point() {
+            Some(bare) => Box::pin(async move { bare.get(name).await }),
+            None => Box::pin(self.call(name, move |shared| shared.objects.get(name).cloned())),
+        }
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
-        Box::pin(self.call(directory, move |shared| shared.list(directory)))
+        match self.mount_point() {
+            Some(bare) => Box::pin(async move { bare.list(directory).await }),
+            None => Box::pin(self.call(directory, move |shared| shared.list(directory))),
+        }
     }
 
     fn list_page<'a>(
@@ -238,6 +272,9 @@ impl BlobStore for Bucket {
         after: &'a str,
         limit: usize,
     ) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
+        if let Some(bare) = self.mount_point() {
+            return Box::pin(async move { bare.list_page(directory, after, limit).await });
+        }
         Box::pin(self.call(directory, move |shared| {
             let names = shared.list(directory).into_iter().map(|it| it.name);
             names.filter(|name| name.as_str() > after).take(limit).collect()
@@ -245,10 +282,13 @@ impl BlobStore for Bucket {
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
-        Box::pin(self.call(name, move |shared| shared.delete(self.writer, name)))
+        match self.mount_point() {
+            Some(bare) => Box::pin(async move { bare.delete(name).await }),
+            None => Box::pin(self.call(name, move |shared| shared.delete(self.writer, name))),
+        }
     }
 
     fn location(&self) -> &str {
-        LOCATION
+        self.location
     }
 }

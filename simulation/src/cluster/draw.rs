@@ -20,6 +20,8 @@ const SEEDS_FOR_COPIES: [u64; 3] = [17, 18, 19];
 const SEEDS_FOR_BACKLOGS: [u64; 3] = [14, 15, 16];
 /// Of every 20 seeds, those that get [`Plan::for_consensus`].
 const SEEDS_FOR_CONSENSUS: [u64; 2] = [12, 13];
+/// Of every 40 seeds, the one that gets [`Plan::with_small_disks`].
+const SEED_FOR_SMALL_DISKS: u64 = 31;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 impl Plan {
@@ -35,10 +37,14 @@ impl Plan {
             let plan = sites::draw(&mut Rng::of(seed, "cluster sites"), draw(seed, LONG_MS));
             return plan.with_backlogs();
         }
+        if seed % 40 == SEED_FOR_SMALL_DISKS {
+            return draw(seed, LONG_MS).without_versions().with_small_disks();
+        }
 
         let plan = pools::draw(&mut Rng::of(seed, "cluster pool"), Plan::without_pool(seed));
         let plan = webhooks::draw(&mut Rng::of(seed, "cluster webhooks"), plan);
-        super::erasure::draw(&mut Rng::of(seed, "cluster erasure"), plan)
+        let plan = super::erasure::draw(&mut Rng::of(seed, "cluster erasure"), plan);
+        super::unmounts::draw(&mut Rng::of(seed, "cluster unmounts"), plan)
     }
 
     /// Generates a plan in which copies are hard to make: with a sole voter, slow links, or both.

@@ -1,23 +1,32 @@
 //! I61: a tenant is erased amid the faults. It stays erased, and another tenant loses nothing.
 //!
-//! The tenant has jobs that are finished, kept, purged and still queued. One of its images is also
+//! The tenant has an unused upload, and jobs that are finished, kept, purged and still queued. One of its images is also
 //! the other tenant's. The checks look at the disks and the bucket, and never ask the product.
 
+use super::clients::Reach;
 use super::clients::{job_id, submission};
 use super::context::{Context, persist, retry};
 use super::features::{Feature, Task};
-use super::plan::{Act, ActKind, Plan};
+use super::files::blob_of;
+use super::plan::{Act, ActKind, Fault, FaultKind, Plan};
 use super::rest::{Broken, Machine, id_in_state};
 use crate::world::Rng;
 use atelier_client::{Author, BatchOutcome, Client, Error, JobRequest};
+use atelier_ports::Log;
+use atelier_proto::client::v1::InputChunk;
+use atelier_proto::client::v1::pools_client::PoolsClient;
 use atelier_state::{Archive, Command, Digest, JobId, Phase, features};
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// The tenant that is erased.
 pub(crate) const LEAVER: &str = "leaver";
 /// Only its prompts have this word.
 const SECRET: &str = "confidential";
+/// No job names it, so only its owner leads to it.
+const UPLOAD: &[u8] = b"an unused upload";
 
 /// Its job with the other tenant's prompt and seed, and that tenant's job.
 const SHARED: u64 = 800_000;
@@ -34,8 +43,18 @@ pub(super) fn draw(rng: &mut Rng, mut plan: Plan) -> Plan {
         && !plan.has_old_disk();
     if is_suitable && rng.chance(50) {
         let kind = ActKind::Run { task: Task::EraseTenant };
-        plan.acts.push(Act { at_ms: rng.between(heal_ms / 10..=heal_ms / 2), kind });
+        let at_ms = rng.between(heal_ms / 10..=heal_ms / 2);
+        plan.acts.push(Act { at_ms, kind });
         plan.acts.sort_by_key(|act| act.at_ms);
+
+        // Every node restarts before or during the erasure.
+        let (at_ms, for_ms) = (at_ms + rng.between(500..=8_000), rng.between(100..=2_000));
+        plan.faults.extend(rng.chance(50).then_some(Fault {
+            at_ms,
+            for_ms,
+            kind: FaultKind::PowerCut,
+        }));
+        plan.faults.sort_by_key(|fault| fault.at_ms);
     }
     plan
 }
@@ -45,6 +64,7 @@ pub(super) async fn run(context: &Context, client: &Client) -> Option<()> {
     let upgraded =
         |_| async { context.newest().filter(|it| it.state.features() >= features::RESILIENCE) };
     retry(upgraded).await?;
+    let has_upload = upload(context).await.is_some();
 
     let shared = |number, tenant| submission(number).prompt("logo").seed(1).tenant(tenant);
     let mut early = vec![shared(SHARED, LEAVER).keep(true), shared(TWIN, "stayer")];
@@ -76,7 +96,40 @@ pub(super) async fn run(context: &Context, client: &Client) -> Option<()> {
     if let Err(detail) = check_bucket(context) {
         context.onlooker.accuse("erased", detail);
     }
+    if has_upload {
+        check_upload(context);
+    }
     Some(())
+}
+
+/// Uploads once. A request that has failed could still arrive after the erasure.
+async fn upload(context: &Context) -> Option<()> {
+    let (caller, tenant) = (&context.operator, LEAVER.to_owned());
+    let chunk = InputChunk { data: UPLOAD.into(), file_name: "photo.png".to_owned(), tenant };
+    let mut pools = PoolsClient::new(caller.line("operator", &caller.address(1)).ok()?);
+    let stored = pools.put_input(futures_util::stream::iter([chunk]));
+    timeout(Duration::from_secs(5), stored).await.ok()?.ok().map(drop)
+}
+
+/// Checks the members' disks, before the ordinary collection would delete the upload.
+fn check_upload(context: &Context) {
+    let Some(view) = context.newest() else { return };
+    let machines = view.state.nodes().filter(|(node, _)| !view.state.is_ephemeral(*node));
+    let mut hosts = machines.map(|(node, _)| context.onlooker.machine_of(node.0));
+    let is_member = |machine: u64| {
+        let status = context.host(machine).peer().map(|peer| peer.raft().status().borrow().clone());
+        status.is_some_and(|it| it.is_led() && it.addresses.contains_key(&it.node))
+    };
+
+    let upload = blob_of(UPLOAD).digest;
+    match hosts.find(|it| {
+        (1..=context.hosts.len() as u64).contains(it)
+            && is_member(*it)
+            && context.host(*it).holds(upload)
+    }) {
+        Some(it) => context.onlooker.accuse("erased", format!("machine {it} still has the upload")),
+        None => context.count("an unused upload is erased"),
+    }
 }
 
 /// Every other one is kept.

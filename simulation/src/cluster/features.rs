@@ -36,6 +36,8 @@ pub enum Feature {
     Backlogs,
     /// A write is always proposed, and a healthy majority must commit it during every fault.
     Progress,
+    /// Until healing, the disks for images are too small for a large workflow's result.
+    SmallDisks,
 }
 
 /// An API key.

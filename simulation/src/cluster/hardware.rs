@@ -83,6 +83,7 @@ pub(crate) struct Hardware {
     setup: Setup,
     pub(super) shelf: MemoryShelf,
     pub(super) is_store_full: Arc<AtomicBool>,
+    pub(super) is_disk_small: Arc<AtomicBool>,
     /// `None` in a plan without model versions.
     pub(super) files: Option<Files>,
 }
@@ -127,6 +128,7 @@ impl Hardware {
             disk: timed_disk(shape.seed ^ (id << 32)),
             shelf: MemoryShelf::new(Arc::new(clock.clone())),
             is_store_full: Arc::default(),
+            is_disk_small: Arc::new(setup.has(Feature::SmallDisks).into()),
             clock,
             device,
             // Whoever joins later is new.
@@ -337,11 +339,16 @@ impl Hardware {
 
     fn image_store(&self) -> Arc<dyn Shelf> {
         let images = self.shelf.clone();
-        if !self.setup.has(Feature::Backlogs) {
+        if !self.setup.has(Feature::Backlogs) && !self.setup.has(Feature::SmallDisks) {
             return Arc::new(images);
         }
         let has_quota = self.shape.seed.is_multiple_of(4);
-        Arc::new(FillingShelf { images, is_full: self.is_store_full.clone(), has_quota })
+        Arc::new(FillingShelf {
+            images,
+            is_full: self.is_store_full.clone(),
+            is_small: self.is_disk_small.clone(),
+            has_quota,
+        })
     }
 
     fn entropy(&self, life: u64) -> Arc<dyn Entropy> {

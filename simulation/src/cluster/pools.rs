@@ -42,8 +42,15 @@ const WORKERS: u64 = 2;
 /// The number of the model that no server has.
 const ABSENT_MODEL: u64 = 4;
 /// The workflow that must succeed after healing. No deed has its number.
-const FRESH: Workflow =
-    Workflow { number: 9_999, model: 2, input: true, files: 2, keep: false, purge: false };
+const FRESH: Workflow = Workflow {
+    number: 9_999,
+    model: 2,
+    input: true,
+    files: 2,
+    keep: false,
+    purge: false,
+    large: false,
+};
 /// How long a client waits for one request.
 const REQUEST_MAX: Duration = Duration::from_secs(30);
 
@@ -64,6 +71,9 @@ pub struct Workflow {
     pub keep: bool,
     /// Whether the operator purges it.
     pub purge: bool,
+    /// Whether its files are too large for a small disk.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub large: bool,
 }
 
 impl Workflow {
@@ -82,7 +92,7 @@ impl Workflow {
     }
 
     fn prompt(&self) -> String {
-        format!("workflow {}", self.number)
+        format!("{}workflow {}", if self.large { server::LARGE } else { "" }, self.number)
     }
 
     fn input_file(&self) -> Option<Bytes> {
@@ -135,6 +145,7 @@ impl Plan {
                 files: rng.below(4),
                 keep: has_bucket && rng.chance(40),
                 purge: rng.chance(30),
+                large: false,
             };
             let (at_ms, kind) =
                 (rng.between(heal_ms / 30..=heal_ms), DeedKind::Workflow { workflow });

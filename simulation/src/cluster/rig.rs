@@ -27,6 +27,7 @@ use super::{
     backups, clones, deeds, erasure, greedy, intruder, neighbours, orders, pools, progress,
     regeneration, results, success, survival, tasks, webhooks,
 };
+use super::{small_disks, unmounts};
 use crate::checkers;
 use crate::checkers::linear::{Sight, Tally};
 use crate::checkers::raft::Glance;
@@ -67,6 +68,8 @@ impl Rig {
         let (shape, features) = (&plan.shape, plan.features());
         let bucket =
             features.contains(&Feature::Bucket).then(|| Bucket::new(shape.seed, keep_full(shape)));
+        let bucket =
+            bucket.map(|it| if unmounts::has_directory(plan) { it.into_directory() } else { it });
         let scratch = shape.versioned.then(|| Arc::new(Scratch::new(shape.seed)));
         let setup = Setup { features, bucket, scratch, ..Setup::default() };
         let host = |id| Arc::new(Host::new(id, (shape, &setup), plant, around, clock()));
@@ -144,6 +147,7 @@ impl Rig {
             sleep(LOOK).await;
         }
         hosts.iter().for_each(|host| host.hardware.device.heal());
+        small_disks::heal(&context);
         context.bucket().inspect(|bucket| bucket.set_latency(FAST_MS));
         self.converge().await?;
         success::judge(&context)?;
@@ -233,7 +237,8 @@ impl Rig {
         if let Err((property, detail)) = self.fleet.check(context) {
             context.onlooker.accuse(property, detail);
         }
-        if let Err((property, detail)) = self.blobs.check(context) {
+        if let Err((property, detail)) = self.blobs.check(context).and(small_disks::check(context))
+        {
             context.onlooker.accuse(property, detail);
         }
         if let Some((busy, first_ms)) = context.plan.shape.busy.zip(context.plan.replacements_ms())
@@ -293,7 +298,9 @@ async fn befall(fault: Fault, context: Arc<Context>) {
             futures_util::future::join_all(parts.map(|kind| inject(kind, &context, until))).await;
         }
         FaultKind::Bucket { how } => {
-            context.bucket().inspect(|bucket| bucket.set_fault(Some(how)));
+            if unmounts::may_begin(&context, how) {
+                context.bucket().inspect(|bucket| bucket.set_fault(Some(how)));
+            }
             sleep_until(until).await;
             context.bucket().inspect(|bucket| bucket.set_fault(None));
         }

@@ -167,6 +167,12 @@ const FEATURE_BUGS: &[Entry] = &[
         "an erasure deletes an image that another tenant's job has too"),
     feature("erasure-keeps-log", FeatureBug::ErasureKeepsLog,
         "an erasure ends with the tenant's prompts still in the log"),
+    feature("marker-unchecked", FeatureBug::MarkerUnchecked,
+        "a node takes a bare mount point for its storage"),
+    feature("reservation-unchecked", FeatureBug::ReservationUnchecked,
+        "a result is stored although no disk can hold all of it"),
+    feature("owners-forgotten-at-restart", FeatureBug::OwnersForgottenAtRestart,
+        "a node knows the owners of its files only until it restarts"),
     row("backlog-ages-together", World::Core, Bug::Feature(FeatureBug::BacklogAgesTogether),
         "all jobs of an old batch become due at once, and run before every urgent job"),
 ];

@@ -52,3 +52,10 @@ fn short_runs_with_a_pool_hold() {
         run_through(&Plan::brief(seed).with_features().with_pool(), &["a workflow succeeds"]);
     }
 }
+
+#[test]
+fn a_result_that_no_disk_can_hold_waits_until_they_grow() {
+    let mut plan = Plan::brief(1).without_versions().with_small_disks();
+    plan.faults.clear();
+    run_through(&plan, &["a result waits for space"]);
+}

@@ -28,6 +28,9 @@ const FRESH_MAX: Duration = Duration::from_secs(30);
 
 /// Plays a deed. `machine` is the node of its first request.
 pub(in crate::cluster) async fn play(context: &Context, workflow: Workflow, machine: u64) {
+    if workflow.large {
+        crate::cluster::small_disks::until_reported(context).await;
+    }
     let user = User::new(context, workflow, context.tenant(workflow.tenant()), machine);
     if let Err((property, detail)) = user.run().await {
         context.onlooker.accuse(property, format!("workflow {}: {detail}", workflow.number));

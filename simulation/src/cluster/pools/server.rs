@@ -2,6 +2,7 @@
 
 use crate::checkers::pools::{MISSING, POOL};
 use crate::cluster::engine::{Device, STEPS};
+use crate::cluster::small_disks::FILE_BYTES;
 use atelier_engine::pool::{NODE_STAGE_PREFIX, PoolRole, workflow_of};
 use atelier_engine::port::{
     Engine, EngineError, EngineEvent, EngineState, EngineStep, Output, StageTimes, Work, WorkError,
@@ -15,6 +16,9 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
+
+/// Begins the prompt of a workflow with large files.
+pub(super) const LARGE: &str = "large ";
 
 /// The server of one process.
 pub(crate) struct PoolEngine {
@@ -40,7 +44,8 @@ pub(super) fn result(prompt: &str, input: &[u8], files: u64) -> Vec<Bytes> {
     let file = |index: u64| {
         let head: &[u8] = if index == 0 { b"\x89PNG\r\n\x1a\n" } else { b"latents " };
         let content = blake3::hash(&[prompt.as_bytes(), input, &index.to_le_bytes()].concat());
-        Bytes::from([head, content.as_bytes()].concat())
+        let padding = vec![0; if prompt.starts_with(LARGE) { FILE_BYTES } else { 0 }];
+        Bytes::from([head, content.as_bytes(), &padding].concat())
     };
     let entry = |index| json!({ "filename": format!("{index}.out"), "type": "output" });
     let output = json!({ "images": Vec::from_iter((0..files).map(entry)), "text": [prompt] });
