@@ -106,6 +106,15 @@ atelier queue pause
 curl -fsS -X DELETE "$api/jobs/$(submit cancelled default '"prompt": "a bird"')" >/dev/null
 submit queued default "\"prompt\": \"a fish\", \"image\": \"$input\", \"strength\": 0.5" >/dev/null
 run_workflow 65280 false >expected/queued-workflow.id
+# No job uses the second upload. The first has lost its name when its job runs.
+upload() { curl -fsS "${api%/api/v1}/upload/image" -F "image=@$1;filename=photo.png" -F overwrite=true >/dev/null; }
+upload expected/workflow.image
+curl -fsS "$api/workflows" --json @- <<END | field id >expected/queued-upload.id
+{"pool": "comfy", "workflow": {
+  "1": {"class_type": "LoadImage", "inputs": {"image": "photo.png"}},
+  "2": {"class_type": "SaveImage", "inputs": {"images": ["1", 0], "filename_prefix": "copy"}}}}
+END
+upload expected/kept.image
 # A client that disconnects cancels its job, with a stored reason.
 curl -s --max-time 1 "${api%/api/v1}/sdapi/v1/txt2img" --json '{"prompt": "a cow", "width": 64, "height": 64}' || true
 until [ "$(curl -fsS "$api/jobs?phase=cancelled" | grep -o '"prompt"' | wc -l)" = 2 ]; do sleep 1; done

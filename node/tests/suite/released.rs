@@ -4,7 +4,7 @@
 //! directory, a backup directory, from level 13 a bucket, and the responses that the release gave.
 //! From level 17 it has a ControlNet, usage, a key with limits and an ephemeral worker's record.
 //! From level 25 it has a pool with a finished and a queued job, a worker key, a star that is not
-//! archived and a pending webhook.
+//! archived and a pending webhook. From level 26 it has named uploads.
 
 use crate::pool_worker::Worker;
 use crate::support::{Cluster, Setup, ends, risen, today};
@@ -19,8 +19,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-const LEVELS: [u32; 4] = [6, 13, 17, 25];
-const LEVELS_WITH_BUCKET: [u32; 3] = [13, 17, 25];
+const LEVELS: [u32; 5] = [6, 13, 17, 25, 26];
+const LEVELS_WITH_BUCKET: [u32; 4] = [13, 17, 25, 26];
 
 fn output_of(command: &mut Command) -> Vec<u8> {
     let output = command.output().unwrap();
@@ -94,7 +94,11 @@ pub(crate) fn assert_same_image(served: &[u8], released: &[u8]) {
 
 async fn assert_complete(cluster: &Cluster, level: u32, expected: &Path) {
     let recorded = |name: &str| json(&fs::read(expected.join(name)).unwrap());
-    let (job_count, request_count) = if level >= 25 { (10, 7) } else { (6, 5) };
+    let (job_count, request_count) = match level {
+        ..25 => (6, 5),
+        25 => (10, 7),
+        _ => (11, 7),
+    };
     let mut jobs = recorded("jobs.json")["jobs"].take();
     assert_eq!(jobs.as_array().unwrap().len(), job_count);
     for job in jobs.as_array_mut().unwrap().iter_mut().filter(|job| job["archive"] == "pending") {
@@ -152,7 +156,7 @@ async fn assert_complete(cluster: &Cluster, level: u32, expected: &Path) {
         risen(&client, atelier_raft::codec::SNAPSHOT_FORMAT).await;
         assert_star_stays(cluster, expected);
         assert_webhook_is_retried(cluster, expected);
-        assert_pool_works(cluster, expected);
+        assert_pool_works(cluster, level, expected);
     }
 }
 
@@ -185,8 +189,8 @@ fn assert_webhook_is_retried(cluster: &Cluster, expected: &Path) {
     assert_eq!(json(&curl(cluster, "webhooks/secret", &[]))["secret"], secret.trim());
 }
 
-/// The finished workflow has its image, and a worker with the old key runs the queued one.
-fn assert_pool_works(cluster: &Cluster, expected: &Path) {
+/// The finished workflow has its image, and a worker with the old key runs the queued ones.
+fn assert_pool_works(cluster: &Cluster, level: u32, expected: &Path) {
     let image_of =
         |job: Value| curl(cluster, &format!("jobs/{}/images/0", job["id"].as_str().unwrap()), &[]);
     let finished = image_of(job_named(cluster, expected, "workflow"));
@@ -200,12 +204,21 @@ fn assert_pool_works(cluster: &Cluster, expected: &Path) {
     start.current_dir(expected).env_clear().args(["worker", &token.encode(), "--log", "warn"]);
     start.args(["--upstream", &server.url(), "--protocol", "comfyui", "--serves", "comfy"]);
     let _worker = Worker(start.args(["--http", "127.0.0.1:0"]).spawn().unwrap());
-    let queued = eventually("the queued workflow succeeds", || {
-        let job = job_named(cluster, expected, "queued-workflow");
-        (job["phase"] == "succeeded").then_some(job)
-    });
-    let image = atelier_imaging::decode(&image_of(queued)).unwrap().to_rgb8();
-    assert_eq!(image.into_raw(), [0, 255, 0].repeat(64 * 64));
+    let pixels_of = |name: &str| {
+        let queued = eventually("the queued workflow succeeds", || {
+            let job = job_named(cluster, expected, name);
+            (job["phase"] == "succeeded").then_some(job)
+        });
+        atelier_imaging::decode(&image_of(queued)).unwrap().to_rgb8().into_raw()
+    };
+    assert_eq!(pixels_of("queued-workflow"), [0, 255, 0].repeat(64 * 64));
+
+    if level >= 26 {
+        assert_eq!(pixels_of("queued-upload"), [0, 0, 255].repeat(64 * 64));
+        let url = format!("http://{}/view?type=input&filename=photo.png", cluster.http(1));
+        let unused = output_of(Command::new("curl").args(["-fsS", &url]));
+        assert!(unused == fs::read(expected.join("kept.image")).unwrap());
+    }
 }
 
 fn assert_same_usage(cluster: &Cluster, usage: &Value) {
