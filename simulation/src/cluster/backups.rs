@@ -1,7 +1,7 @@
 //! Checks that every backup which was reported complete restores, and that a restore passes over
 //! no newer backup by itself.
 
-use super::bucket::{Bucket, LOCATION};
+use super::bucket::Bucket;
 use super::context::{Context, retry};
 use super::rest::Broken;
 use super::versions::Defect;
@@ -17,13 +17,17 @@ use std::sync::Arc;
 
 /// Reads the newest complete backup below a directory of the bucket.
 pub(super) async fn fetch(bucket: &Bucket, directory: &str) -> Result<Backup, RestoreError> {
-    let url = format!("{LOCATION}/{directory}");
+    let url = format!("{}/{directory}", bucket.location());
     Backup::fetch(Selection { url: &url, ..Selection::default() }, |root| open(bucket, root)).await
 }
 
 /// A URL is tried with each prefix that could be the storage's root.
 fn open(bucket: &Bucket, root: &str) -> Result<Arc<dyn BlobStore>, String> {
-    Ok(if root == LOCATION { Arc::new(bucket.clone()) } else { Arc::<MemoryBlobs>::default() })
+    Ok(if root == bucket.location() {
+        Arc::new(bucket.clone())
+    } else {
+        Arc::<MemoryBlobs>::default()
+    })
 }
 
 /// After healing: makes one more backup, then restores each complete one as the bucket was when it

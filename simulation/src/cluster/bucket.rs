@@ -14,8 +14,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// The value of `storage.url`.
-pub(super) const LOCATION: &str = "s3://simulated-bucket";
-/// The same where the storage is a directory.
+const LOCATION: &str = "s3://simulated-bucket";
+/// What both locations contain.
+pub(super) const NAME: &str = "simulated-bucket";
+/// The location where the storage is a directory.
 const DIRECTORY: &str = "file:///simulated-bucket";
 /// The number of the live cluster among the writers.
 pub(super) const LIVE: u64 = 0;
@@ -116,7 +118,10 @@ impl Bucket {
 
     /// Returns a copy that has no faults.
     pub(super) fn copy(&self) -> Bucket {
-        Bucket::holding(self.shared().objects.clone(), None, 0)
+        Bucket {
+            location: self.location,
+            ..Bucket::holding(self.shared().objects.clone(), None, 0)
+        }
     }
 
     pub(super) fn set_fault(&self, fault: Option<BucketFault>) {

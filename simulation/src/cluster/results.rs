@@ -1,6 +1,6 @@
 //! Checks that a result stays readable with the same bytes, and only by its tenant.
 
-use super::bucket::LOCATION;
+use super::bucket;
 use super::caller::Caller;
 use super::clients::job_id;
 use super::context::{Context, retry};
@@ -68,7 +68,7 @@ impl Finished {
 
 /// An error decides nothing, unless it shows a tenant where the storage is.
 fn undecided(error: &str) -> Option<Result<(), String>> {
-    error.contains(LOCATION).then(|| Err(format!("the error names the storage: {error}")))
+    error.contains(bucket::NAME).then(|| Err(format!("the error names the storage: {error}")))
 }
 
 /// Reads a result through a node. While there are faults, the node may be unable to respond.
@@ -166,7 +166,7 @@ pub(super) async fn check_privacy(
     is_refused.then(|| context.count("another tenant is refused"));
     errors.into_iter().try_for_each(|error| match error {
         None => Err(("tenants", format!("{} reads it through machine {machine}", other.name()))),
-        Some(error) if error.contains(result.tenant.name()) || error.contains(LOCATION) => {
+        Some(error) if error.contains(result.tenant.name()) || error.contains(bucket::NAME) => {
             Err(("tenants", format!("{} is told: {error}", other.name())))
         }
         Some(_) => Ok(()),
