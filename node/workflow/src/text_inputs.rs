@@ -1,6 +1,6 @@
 //! Finds the inputs of a graph that hold text, and so name no file that is read.
 
-use crate::graph::{Graph, Node, linked_node};
+use crate::graph::{Graph, Node, is_model_file, linked_node};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ impl Graph {
     /// `describe` returns the entry of `/object_info` for a class.
     ///
     /// Loaders take paths as `STRING` too. So a string is text only if it is multiline, belongs to an
-    /// output node, as a file's prefix does, or is the value of a primitive that feeds only text.
+    /// output node that gets another node's result, as a file's prefix does, or is the value of a
+    /// primitive that feeds only text. A list's option is text unless the list may be one of uploads.
     pub fn text_inputs(
         &self,
         describe: impl Fn(&str) -> Option<Value>,
@@ -20,7 +21,9 @@ impl Graph {
         let classes = BTreeSet::from_iter(self.nodes().iter().map(|node| &*node.class_type));
         let classes = BTreeMap::from_iter(classes.into_iter().map(|it| (it, describe(it))));
         let is_text = |node: &Node, input: &str| {
-            classes[&*node.class_type].as_ref().is_some_and(|class| is_declared_text(class, input))
+            classes[&*node.class_type]
+                .as_ref()
+                .is_some_and(|class| is_declared_text(class, node, input))
         };
 
         let mut feeds_only_text = BTreeMap::new();
@@ -42,11 +45,27 @@ impl Graph {
     }
 }
 
-fn is_declared_text(class: &Value, input: &str) -> bool {
-    let mut declarations =
-        ["required", "optional"].into_iter().map(|group| &class["input"][group][input]);
-    declarations
-        .any(|it| it[0] == "STRING" && (it[1]["multiline"] == true || class["output_node"] == true))
+fn is_declared_text(class: &Value, node: &Node, input: &str) -> bool {
+    let saves = || {
+        class["output_node"] == true
+            && node.inputs.0.iter().any(|(_, it)| linked_node(it).is_some())
+    };
+    let is_text = |declared: &Value| match declared[0] == "STRING" {
+        true => declared[1]["multiline"] == true || saves(),
+        false => {
+            node.strings().any(|(name, text)| name == input && is_fixed_option(declared, &text))
+        }
+    };
+    ["required", "optional"].into_iter().any(|group| is_text(&class["input"][group][input]))
+}
+
+/// Some loaders list the server's input files without a flag, but those have extensions.
+fn is_fixed_option(declared: &Value, text: &str) -> bool {
+    let options = declared[0].as_array().or(declared[1]["options"].as_array());
+    let mut flags = declared[1].as_object().into_iter().flatten();
+    options.is_some_and(|options| options.iter().any(|option| option == text))
+        && !flags.any(|(flag, _)| flag.ends_with("upload"))
+        && (!text.contains('.') || is_model_file(text))
 }
 
 #[cfg(test)]
@@ -62,12 +81,18 @@ mod tests {
             "Load": inputs(json!({ "image_prompt": ["STRING", {}] })),
             "PrimitiveString": inputs(json!({ "value": ["STRING", { "multiline": false }] })),
             "Save": { "input": { "optional": { "name": ["STRING"] } }, "output_node": true },
+            "Scale": inputs(json!({ "crop": [["center"]], "video": [["a.mp4"]] })),
+            "Upload": inputs(json!({ "image": [["center"], { "image_upload": true }] })),
         });
         let node = |class, inputs| json!({ "class_type": class, "inputs": inputs });
         let graph = json!({
             "encode": node("Encode", json!({ "text": "a.png" })),
             "load": node("Load", json!({ "image_prompt": "a.png" })),
-            "save": node("Save", json!({ "name": "a.png" })),
+            "save": node("Save", json!({ "name": "a.png", "images": ["load", 0] })),
+            "shown loader": node("Save", json!({ "name": "a.png" })),
+            "option": node("Scale", json!({ "crop": "center" })),
+            "listed file": node("Scale", json!({ "video": "a.mp4" })),
+            "listed upload": node("Upload", json!({ "image": "center" })),
             "unknown": node("Custom", json!({ "text": "a.png" })),
             "words": node("PrimitiveString", json!({ "value": "a.png" })),
             "path": node("PrimitiveString", json!({ "value": "a.png" })),
@@ -81,7 +106,7 @@ mod tests {
 
         assert_eq!(
             Vec::from_iter(found.iter().map(|(node, _)| &**node)),
-            ["encode", "save", "words"]
+            ["encode", "option", "save", "words"]
         );
     }
 }
