@@ -61,7 +61,8 @@ impl Erasures {
             let mut reply = wire::EraseReply {
                 tenant: scope.tenant.to_string(),
                 jobs: state.count_jobs_in(&scope) as u64,
-                named_files: names.map_or(0, |names| names.len() as u64),
+                named_files: names
+                    .map_or(0, |names| names.values().filter(|it| it.bytes > 0).count() as u64),
                 ..Default::default()
             };
             if request.dry_run {

@@ -127,6 +127,19 @@ async fn follow(
     Ok(found)
 }
 
+/// Whether a bucket's index has an image, which shows that a job with it was archived there.
+///
+/// # Errors
+/// If the bucket fails.
+pub async fn is_indexed(
+    bucket: &dyn BlobStore,
+    state: &State,
+    digest: Digest,
+) -> Result<bool, BlobError> {
+    let is_listed = !bucket.list_page(&image_index(state, digest, None), "", 1).await?.is_empty();
+    Ok(is_listed || bucket.get(&old::image_entries(digest, None)[0]).await?.is_some())
+}
+
 /// Returns the directory that indexes a cluster's archived copies of an image, or a tenant's.
 pub fn image_index(state: &State, digest: Digest, tenant: Option<&str>) -> String {
     let tenant = tenant.map(|it| format!("/{}", tenant_segment(it))).unwrap_or_default();

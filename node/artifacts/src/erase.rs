@@ -4,6 +4,7 @@
 //! |---|---|
 //! | is in transfer, was just stored, or is pinned by a backup | the erasure waits |
 //! | was fitted from an upload, and a job's erasure lists only one of the two | it lists the other first |
+//! | is an upload that an erased job has used, but is not listed | the job's erasure lists it first |
 //! | is needed, or has an upload or a running attempt that is not erased | only the erased owners go |
 //! | any other | it is deleted |
 
@@ -26,7 +27,7 @@ pub(crate) const ERASED_AGE_MIN: Duration = Duration::from_secs(5);
 pub struct Sweep {
     /// The erasures that need another sweep.
     pub waiting: BTreeSet<Scope>,
-    /// What a job's erasure must list too: the originals of its inputs, and their other fitted copies.
+    /// What a job's erasure must list too: its uploads, their originals, and other fitted copies.
     pub related: BTreeMap<Scope, BTreeSet<Digest>>,
 }
 
@@ -64,8 +65,15 @@ impl Artifacts {
 
         let stored = self.old_images(Duration::ZERO).await?;
         let unneeded = self.without_needed(stored.clone(), Care::Retained).await;
+        // Any file may have an owner of an erased tenant. A purged job still owns its named uploads.
+        let has_tenant = scopes.iter().any(|scope| scope.job.is_none());
+        let named = BTreeSet::from_iter(state.named_digests());
+        let may_be_covered = |file: &Digest| {
+            has_tenant || unneeded.contains(file) || named.contains(file) || due.lists(*file)
+        };
+
         let mut doomed = BTreeMap::new();
-        for file in stored.into_iter().filter(|it| unneeded.contains(it) || due.lists(*it)) {
+        for file in stored.into_iter().filter(may_be_covered) {
             let _lock = self.traffic.lock(file).await;
             let mut owners = self.owners_here(file).await?;
             let scopes = due.covering(file, &owners);
@@ -114,17 +122,20 @@ impl<'a> Due<'a> {
         by_list.chain(by_owner).filter(|scope| self.scopes.contains(scope)).cloned().collect()
     }
 
-    /// Adds to a sweep what erasures must list because a file was fitted from an original. Returns
+    /// Adds to a sweep what the erasures of jobs must list because of a file's owners. Returns
     /// whether there is any.
     fn find_related(&self, file: Digest, owners: &[FileOwner], sweep: &mut Sweep) -> bool {
-        let mut is_found = false;
+        let (mut is_found, is_upload) = (false, owners.iter().any(FileOwner::is_upload));
         for owner in owners {
-            let Holder::FittedFrom(original) = owner.holder else { continue };
             let of_jobs = self.state.erasures_of(&owner.tenant).filter(|it| it.0.job.is_some());
             for (scope, erasure) in of_jobs {
-                let unlisted = match [file, original].map(|it| erasure.files.contains(&it)) {
-                    [true, false] => original,
-                    [false, true] => file,
+                let lists = |file| erasure.files.contains(&file);
+                let unlisted = match owner.holder {
+                    Holder::FittedFrom(original) if lists(file) && !lists(original) => original,
+                    Holder::FittedFrom(original) if !lists(file) && lists(original) => file,
+                    Holder::Job(job, _) if is_upload && scope.job == Some(job) && !lists(file) => {
+                        file
+                    }
                     _ => continue,
                 };
                 sweep.related.entry(scope.clone()).or_default().insert(unlisted);

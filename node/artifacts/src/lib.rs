@@ -29,7 +29,9 @@ mod stall;
 mod uploads;
 mod wire;
 
-pub use archive::{ArchivedImage, IMAGE_COPIES_MAX, OldIndex, image_index, tenant_segment};
+pub use archive::{
+    ArchivedImage, IMAGE_COPIES_MAX, OldIndex, image_index, is_indexed, tenant_segment,
+};
 pub use cache::CacheUsage;
 pub use collect::RUNNING_JOB_GRACE;
 pub use directory::DirectoryShelf;

@@ -11,15 +11,16 @@ pub(crate) use record::{FileOwner, Holder};
 use crate::Artifacts;
 use atelier_ports::blob_store::ShelfError;
 use atelier_proto::peer::v1::FindArtifactsRequest;
-use atelier_state::{Digest, State};
+use atelier_state::{Digest, JobId, LogIndex, State};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use tokio::sync::MutexGuard;
 
-/// The records of one file beyond which those of ended attempts and of originals are dropped.
+/// The records of one file beyond which those of jobs, ended attempts and earlier originals are dropped.
 const RECORDS_MAX: usize = 32;
 
 /// A file that is being stored or copied.
@@ -97,6 +98,45 @@ impl Artifacts {
         found
     }
 
+    /// Records that an accepted job owns its inputs, so that its erasure finds them after its purge.
+    /// One record is enough, so only a node that lacks a file tells the others.
+    pub async fn note_inputs(
+        &self,
+        tenant: &str,
+        job: JobId,
+        accepted: LogIndex,
+        files: &[Digest],
+    ) {
+        let owner = FileOwner { tenant: tenant.into(), holder: Holder::Job(job, accepted) };
+        let lacking = self.add_owner(&owner, files).await;
+        if lacking.is_empty() {
+            return;
+        }
+
+        let (status, unresponsive) = (self.parts.status.borrow().clone(), self.unresponsive());
+        let request = FindArtifactsRequest {
+            new_owner: owner.encode(),
+            ..self.question(lacking.into_iter())
+        };
+        let others =
+            status.addresses.keys().filter(|it| **it != status.node && !unresponsive.contains(it));
+        join_all(others.map(|node| self.ask(*node, request.clone(), self.settings.call))).await;
+    }
+
+    /// Adds an owner to the files that this node has, and returns the others.
+    pub(crate) async fn add_owner(&self, owner: &FileOwner, files: &[Digest]) -> Vec<Digest> {
+        let mut lacking = Vec::new();
+        for file in files {
+            let _lock = self.traffic.lock(*file).await;
+            let before = self.owners_here(*file).await.unwrap_or_default();
+            let owners = merged(&self.state(), &before, std::slice::from_ref(owner));
+            if before.is_empty() || self.set_owners(*file, &owners).await.is_err() {
+                lacking.push(*file);
+            }
+        }
+        lacking
+    }
+
     /// Begins a transfer, which an erasure of its file waits for.
     ///
     /// # Errors
@@ -158,7 +198,11 @@ pub(crate) fn decoded<'a>(
 /// Adds owners to a file's. Of a tenant's uploads, only the newest stays.
 fn merged(state: &State, before: &[FileOwner], added: &[FileOwner]) -> Vec<FileOwner> {
     let is_crowded = before.len() >= RECORDS_MAX;
-    let stays = |owner: &&FileOwner| !is_crowded || owner.is_upload() || owner.is_running(state);
+    let is_fitted = |owner: &FileOwner| matches!(owner.holder, Holder::FittedFrom(_));
+    let stays = |owner: &&FileOwner| {
+        let is_last_original = is_fitted(owner) && !added.iter().any(is_fitted);
+        !is_crowded || owner.is_upload() || owner.is_running(state) || is_last_original
+    };
     let all = BTreeSet::from_iter(before.iter().filter(stays).chain(added));
 
     let mut owners = Vec::from_iter(all.into_iter().rev().cloned());

@@ -42,11 +42,23 @@ impl Artifacts {
         let in_use = self.lease_files.reserved_bytes(&state);
         let free_bytes = spare.map(|spare| (spare + in_use).saturating_sub(IMAGE_BYTES));
 
-        let unreserved = |free_bytes: &u64| free_bytes.saturating_sub(state.all_reserved_bytes());
-        Space::new(
-            free_bytes.filter(|free_bytes| is_scarce(unreserved(free_bytes), store)),
-            store.filter(|store| store.is_full).map(|store| store.bytes_max),
-        )
+        let reserved = state.all_reserved_bytes();
+        let scarce = free_bytes.filter(|free| free.saturating_sub(reserved) <= SCARCE_BYTES);
+        let mut space = Space::new(scarce, store.filter(|it| it.is_full).map(|it| it.bytes_max));
+        if !scarce.is_some_and(|free_bytes| is_bounded(free_bytes, store)) {
+            return space;
+        }
+        if state.features() < features::RECORDED_FACTS {
+            return Space::default();
+        }
+
+        // The store makes room for a large result by itself.
+        if state.has_space_claims() {
+            self.recount_uploads().await;
+            space.free_bytes = scarce.map(|free_bytes| free_bytes + self.uploads.evictable_bytes());
+        }
+        space.is_bounded = true;
+        space
     }
 
     pub(crate) fn stores_none(&self) -> bool {
@@ -103,11 +115,9 @@ impl Artifacts {
     }
 }
 
-/// Whether results may soon fill the disk. They cannot while a store keeps to a limit that fits.
-fn is_scarce(free_bytes: u64, store: Option<CacheUsage>) -> bool {
-    let fits = |store: CacheUsage| free_bytes > store.bytes_max.saturating_sub(store.bytes);
-    let is_bounded = store.is_some_and(|store| !store.is_full && fits(store));
-    free_bytes <= SCARCE_BYTES && !is_bounded
+/// Whether a store keeps to a limit that fits the disk.
+fn is_bounded(free_bytes: u64, store: Option<CacheUsage>) -> bool {
+    store.is_some_and(|it| !it.is_full && free_bytes > it.bytes_max.saturating_sub(it.bytes))
 }
 
 #[cfg(test)]
@@ -115,13 +125,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_disk_is_not_scarce_while_its_store_evicts() {
+    fn a_store_is_bounded_while_it_evicts_before_its_disk_is_full() {
         let store = |bytes, is_full| Some(CacheUsage { bytes, bytes_max: 300, is_full });
 
-        assert!(is_scarce(100, None));
-        assert!(!is_scarce(100, store(250, false)));
-        assert!(is_scarce(100, store(150, false)), "the disk is full before the store is");
-        assert!(is_scarce(100, store(300, true)), "accepted jobs go beyond the limit");
-        assert!(is_scarce(0, store(300, false)));
+        assert!(!is_bounded(100, None));
+        assert!(is_bounded(100, store(250, false)));
+        assert!(!is_bounded(100, store(150, false)), "the disk is full before the store is");
+        assert!(!is_bounded(100, store(300, true)), "accepted jobs go beyond the limit");
+        assert!(!is_bounded(0, store(300, false)));
     }
 }

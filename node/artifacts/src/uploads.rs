@@ -110,6 +110,11 @@ impl Drop for Reservation<'_> {
 }
 
 impl Uploads {
+    /// Returns the size of the archived results at the last recount.
+    pub(crate) fn evictable_bytes(&self) -> u64 {
+        self.evictable.load(Ordering::Relaxed)
+    }
+
     /// Notes another node's reply to the copy of an upload, if that is a refusal at the limit.
     pub(crate) fn note_refusal(&self, transfer: &Transfer, status: &Status) {
         let figure = |name: &str| status.metadata().get(name)?.to_str().ok()?.parse().ok();
@@ -176,7 +181,7 @@ impl Artifacts {
     async fn may_pass_on(&self, refusal: &UploadError, bytes: u64) -> bool {
         let own = self.space().await;
         let is_full = *refusal == UploadError::NoSpace || own.full_store_bytes.is_some();
-        match own.free_bytes {
+        match own.free_bytes.filter(|_| !own.is_bounded) {
             _ if is_full => self.has_space_elsewhere(bytes),
             Some(free_bytes) => self.has_space_elsewhere(2 * free_bytes + bytes),
             None => false,
@@ -254,7 +259,7 @@ impl Artifacts {
             (space.size, space.free) = (size, self.spare_bytes().await.unwrap_or(u64::MAX));
         }
         if let Some(store) = self.usage() {
-            let fixed = store.bytes.saturating_sub(self.uploads.evictable.load(Ordering::Relaxed));
+            let fixed = store.bytes.saturating_sub(self.uploads.evictable_bytes());
             space.size = space.size.min(store.bytes_max);
 
             // A store that others have filled still admits this tenant's jobs, which need inputs.

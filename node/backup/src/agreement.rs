@@ -25,9 +25,9 @@ pub(crate) fn check_encryption(
     refuse("backup.recipients", other)
 }
 
-/// Refuses the first backup in a storage if it would be unencrypted, only a default asks for it,
-/// and another node keeps backups out of that storage.
-pub(crate) fn check_first_backup(
+/// Refuses to begin unencrypted backups in a storage if only a default asks for them, and another
+/// node keeps backups out of that storage.
+pub(crate) fn check_plain_backup(
     state: &State,
     node: NodeId,
     settings: &BackupSettings,
@@ -43,7 +43,7 @@ pub(crate) fn check_first_backup(
     let Some((other, _)) = state.cluster().storage.iter().find(objects) else { return Ok(()) };
     Err(format!(
         "this node writes no unencrypted backup to storage.url, because node {other} keeps backups \
-         out of it; give this node the same [backup] section, or set backup.storage = true"
+         out of it; set backup.storage = false on this node too, or backup.storage = true to allow them"
     ))
 }
 

@@ -228,8 +228,8 @@ impl BucketBackups {
                     agreement::check_encryption(pin.state(), self.node(), &self.settings)
                 })
                 .and_then(|()| match catalog.newest() {
-                    Some(_) => Ok(()),
-                    None => agreement::check_first_backup(pin.state(), self.node(), &self.settings),
+                    Some((name, _)) if name.week.encryption == encryption::PLAIN => Ok(()),
+                    _ => agreement::check_plain_backup(pin.state(), self.node(), &self.settings),
                 })
                 .and_then(|()| check_current(pin.state(), newest_index))
                 .map_err(BucketError::Settings)?;

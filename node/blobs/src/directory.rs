@@ -110,7 +110,8 @@ impl BlobStore for DirectoryBlobs {
     fn may_be_unmounted(&self) -> BoxFuture<'_, bool> {
         let is_mounted = self.call("", check_directory, |root, _| {
             let kind = rustix::fs::statfs(root)?.f_type as u32;
-            Ok(NETWORK_FILE_SYSTEMS.contains(&kind) || is_mount_point(root)?)
+            // A mount point proves nothing: a container's volume is one, whatever its host has mounted.
+            Ok(NETWORK_FILE_SYSTEMS.contains(&kind))
         });
         Box::pin(async move { is_mounted.await != Ok(true) })
     }

@@ -166,17 +166,13 @@ fn an_unmounted_mount_point_is_not_an_empty_store() {
 }
 
 #[test]
-fn only_a_mounted_directory_is_surely_no_bare_mount_point() {
-    with_own_mounts("tests::only_a_mounted_directory_is_surely_no_bare_mount_point", || {
+fn a_local_mount_may_stand_in_for_the_storage() {
+    with_own_mounts("tests::a_local_mount_may_stand_in_for_the_storage", || {
         let parent = tempfile::tempdir().expect("a temporary directory");
         let disk = Disk::mounted(parent.path().join("image"), parent.path().join("mnt"), 16 << 20);
-        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-        let may_be_unmounted =
-            || runtime.block_on(DirectoryBlobs::new(&disk.place).may_be_unmounted());
 
-        assert!(!may_be_unmounted());
-        disk.unmount();
-        assert!(may_be_unmounted());
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        assert!(runtime.block_on(DirectoryBlobs::new(&disk.place).may_be_unmounted()));
     });
 }
 

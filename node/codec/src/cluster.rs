@@ -47,12 +47,14 @@ pub(crate) fn storage_from_proto(storage: pb::NodeStorage) -> (NodeId, Option<St
 }
 
 fn space_to_proto((node, space): (&NodeId, &Space)) -> pb::NodeSpace {
-    let Space { free_bytes, full_store_bytes, .. } = *space;
-    pb::NodeSpace { node: node.0, free_bytes, full_store_bytes }
+    let Space { free_bytes, full_store_bytes, is_bounded, .. } = *space;
+    pb::NodeSpace { node: node.0, free_bytes, full_store_bytes, bounded: is_bounded }
 }
 
 pub(crate) fn space_from_proto(space: pb::NodeSpace) -> (NodeId, Space) {
-    (NodeId(space.node), Space::new(space.free_bytes, space.full_store_bytes))
+    let mut report = Space::new(space.free_bytes, space.full_store_bytes);
+    report.is_bounded = space.bounded;
+    (NodeId(space.node), report)
 }
 
 /// Encodes the cluster's id and storage for a snapshot.

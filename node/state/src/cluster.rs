@@ -82,6 +82,7 @@ impl ClusterChange {
     pub(crate) fn features(&self) -> u32 {
         match self {
             ClusterChange::MarkStorage(..) => features::RECORDED_FACTS,
+            ClusterChange::ReportSpace(_, space) if space.is_bounded => features::RECORDED_FACTS,
             ClusterChange::Erase(_, step) if matches!(**step, ErasureStep::DropNames(_)) => {
                 features::RECORDED_FACTS
             }

@@ -141,6 +141,19 @@ impl State {
         !erased.is_empty()
     }
 
+    /// Erases all of a tenant's names, and returns them. From level 27 on, their hashes stay.
+    pub(crate) fn take_names(&mut self, tenant: &Arc<str>) -> FileNames {
+        let names = self.file_names.remove(tenant).unwrap_or_default();
+        if self.records_facts() && !names.is_empty() {
+            let erased = names.iter().map(|(name, file)| {
+                let name = if name.starts_with(ERASED) { Arc::clone(name) } else { hashed(name) };
+                (name, NamedFile { used: file.used, ..NamedFile::default() })
+            });
+            self.file_names.insert(Arc::clone(tenant), erased.collect());
+        }
+        names
+    }
+
     fn drop_oldest_name(&mut self, tenant: &Arc<str>) {
         let names = &mut self.file_names[tenant];
         let oldest = names.iter().min_by_key(|(_, file)| file.used).expect("it has a name");
@@ -151,9 +164,12 @@ impl State {
     }
 }
 
-/// Returns what stays of an erased name. Other names begin with their type, such as `input/`.
+/// Precedes the hash of an erased name. Other names begin with their type, such as `input/`.
+const ERASED: &str = "erased/";
+
+/// Returns what stays of an erased name.
 fn hashed(name: &str) -> Arc<str> {
-    format!("erased/{}", blake3::hash(name.as_bytes())).into()
+    format!("{ERASED}{}", blake3::hash(name.as_bytes())).into()
 }
 
 /// Lets the least recently used names expire until the tenant is within its limit, but never the new one.

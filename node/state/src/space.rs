@@ -27,12 +27,15 @@ pub struct Space {
     pub free_bytes: Option<u64>,
     /// The limit of its image store, if the store has reached it.
     pub full_store_bytes: Option<u64>,
+    /// Whether its store keeps to a limit that fits the disk, so that only a large result can fill
+    /// that. From feature level 27 on.
+    pub is_bounded: bool,
 }
 
 impl Space {
     /// Creates a report.
     pub fn new(free_bytes: Option<u64>, full_store_bytes: Option<u64>) -> Space {
-        Space { free_bytes, full_store_bytes }
+        Space { free_bytes, full_store_bytes, is_bounded: false }
     }
 }
 
@@ -110,6 +113,11 @@ impl FreeSpace<'_> {
     pub(crate) fn fits(&self, tenant: &str, bytes: u64) -> bool {
         let Some(free_bytes) = self.space.free_bytes else { return true };
 
+        if self.space.is_bounded {
+            return bytes == 0
+                || free_bytes > bytes + HEADROOM_BYTES_MAX.min(bytes / HEADROOM_PARTS);
+        }
+
         let own = self.results.of(tenant) + bytes;
         let share = u128::from(HEADROOM_BYTES_MAX) * u128::from(own);
         let share = share.checked_div((self.results.total + bytes).into()).unwrap_or(0);
@@ -156,6 +164,7 @@ impl State {
         let largest = self.spaces().map(|(_, space)| space).reduce(|one, other| Space {
             free_bytes: larger(one.free_bytes, other.free_bytes),
             full_store_bytes: larger(one.full_store_bytes, other.full_store_bytes),
+            is_bounded: one.is_bounded || other.is_bounded,
         });
         free.space = largest.unwrap_or_default();
         if free.space.free_bytes.is_some() {
@@ -186,6 +195,11 @@ impl State {
     /// Returns the space that all leases have reserved.
     pub fn all_reserved_bytes(&self) -> u64 {
         self.leases.iter().map(|(_, job)| self.reserved_bytes(*job)).sum()
+    }
+
+    /// Whether an unfinished job has claimed space for its result.
+    pub fn has_space_claims(&self) -> bool {
+        self.setbacks.values().any(|it| it.result_bytes > 0)
     }
 
     /// As [`State::delayed`], without the jobs whose results would not fit if the others ran.

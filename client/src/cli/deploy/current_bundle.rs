@@ -332,15 +332,23 @@ fn set_shared(config: &mut NodeConfig, shared: &BTreeMap<String, String>) {
     }
 }
 
-/// Gives a node that is not a witness the cluster's `[storage]` and `[backup]`.
+/// Gives a node the cluster's `[storage]` and `[backup]`. A witness at a third site has no NAS.
 fn set_storage(config: &mut NodeConfig, Cluster { shared_config, storage_config, .. }: &Cluster) {
-    if config.is_on("witness") {
+    let is_witness = config.is_on("witness");
+    if is_witness && !storage_config.get("storage.url").is_some_and(|url| url.contains("s3://")) {
         return;
     }
     for (key, text) in storage_config {
         match text.parse::<toml::Value>() {
             Ok(value) => config.set(key, value),
             Err(_) => config.remove(key),
+        }
+    }
+
+    if is_witness && config.get("backup.directory").is_some() {
+        config.remove("backup.directory");
+        if config.get("backup.storage").is_none() {
+            config.set("backup.storage", false);
         }
     }
 

@@ -4,10 +4,27 @@ use super::{Admission, Admitted};
 use crate::RequestContext;
 use crate::error::internal;
 use crate::messages::{Messages, errors};
+use atelier_engine::text_to_image::pictures_of;
 use atelier_proto::client::v1 as wire;
-use atelier_state::{Command, LogIndex, Reply, Submit};
+use atelier_state::{Command, Digest, LogIndex, Reply, Submit};
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
+
+/// The files that a job reads.
+struct Inputs {
+    tenant: Arc<str>,
+    files: Vec<Digest>,
+}
+
+impl Inputs {
+    fn of(submit: &Submit) -> Inputs {
+        Inputs {
+            tenant: submit.tenant.clone(),
+            files: pictures_of(&submit.kind, &submit.parameters),
+        }
+    }
+}
 
 impl Admission {
     /// Proposes one job, within the timeout of a request that began at `begun`.
@@ -28,6 +45,7 @@ impl Admission {
 
         // The time before this depends on the request's input images and LoRAs, not on the node.
         let proposed_at = self.clock.now();
+        let inputs = Inputs::of(&job.submit);
         let span = self.tracer.part(&job.submit, "log");
         let proposed = self.replica.propose(self.command(job), timeout, &what).await;
         if let Some(mut span) = span {
@@ -37,7 +55,14 @@ impl Admission {
 
         let reply = proposed?;
         self.proposer.accept_times().record(self.clock.now().saturating_sub(proposed_at));
+        self.note_inputs(inputs, &reply.1).await;
         self.accepted(context, reply, keep).await
+    }
+
+    async fn note_inputs(&self, Inputs { tenant, files }: Inputs, reply: &Reply) {
+        if let Reply::Submitted { job, duplicate: false, log_index } = *reply {
+            self.artifacts.note_inputs(&tenant, job, log_index, &files).await;
+        }
     }
 
     /// Proposes the admitted jobs of a batch together, and returns the outcomes of all in order.
@@ -56,7 +81,7 @@ impl Admission {
             };
             match checked.await {
                 Ok(job) => {
-                    pending.push(Ok((job.submit.job, job.submit.keep)));
+                    pending.push(Ok((job.submit.job, job.submit.keep, Inputs::of(&job.submit))));
                     commands.push(self.replica.with_caller(self.command(job)));
                 }
                 Err(refusal) => pending.push(Err(refusal)),
@@ -69,9 +94,10 @@ impl Admission {
         let mut outcomes = Vec::new();
         for job in pending {
             let outcome = async {
-                let (id, keep) = job?;
+                let (id, keep, inputs) = job?;
                 let proposed = replies.next().expect("each command has a reply");
                 let reply = self.replica.acknowledge(proposed, format_args!("job {id}"))?;
+                self.note_inputs(inputs, &reply.1).await;
                 self.accepted(context, reply, keep).await
             };
             outcomes.push(outcome.await);

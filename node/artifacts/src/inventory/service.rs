@@ -3,6 +3,7 @@
 use super::Need;
 use crate::Artifacts;
 use crate::models::service::{blob_from_wire, blob_to_wire};
+use crate::owners::FileOwner;
 use atelier_proto::peer::v1::inventory_server::{Inventory, InventoryServer};
 use atelier_proto::peer::v1::{FindArtifactsReply, FindArtifactsRequest};
 use atelier_state::{Digest, LogIndex, NodeId};
@@ -82,7 +83,8 @@ impl Artifacts {
     }
 
     async fn answer(&self, request: FindArtifactsRequest) -> Result<FindArtifactsReply, Status> {
-        let FindArtifactsRequest { cluster, digests, files, pinned_at, verify, owners } = request;
+        let FindArtifactsRequest { cluster, digests, files, pinned_at, verify, owners, new_owner } =
+            request;
         if cluster != self.settings.cluster {
             return Err(Status::permission_denied("this node belongs to another cluster"));
         }
@@ -101,6 +103,9 @@ impl Artifacts {
             None if owners && let Some(digest) = digests.first() => {
                 let records = self.parts.shelf.owners(*digest).await;
                 reply.owners.extend(records.map_err(|it| Status::internal(it.to_string()))?);
+            }
+            None if let Some(owner) = FileOwner::decode(&new_owner) => {
+                self.add_owner(&owner, &digests).await;
             }
             None if verify => {
                 for digest in digests {

@@ -45,5 +45,7 @@ fn differs(known: Space, measured: Space) -> bool {
         }
         (known, measured) => known != measured,
     };
-    disk_differs || known.full_store_bytes != measured.full_store_bytes
+    disk_differs
+        || (known.full_store_bytes, known.is_bounded)
+            != (measured.full_store_bytes, measured.is_bounded)
 }

@@ -94,7 +94,7 @@ impl Outside {
     ) -> Result<Outside, StartError> {
         let (data, own) = (config.data.clone(), config.clone());
         let opened = tasks::blocking(move || {
-            let blobs = super::storage::open(own.storage.as_ref())?;
+            let blobs = super::storage::open(own.storage.as_ref(), own.witness)?;
             let tls = Tls::open_with_tokens(&own.tls, &own.tokens())?;
             check_whole(&data)?;
             let store = SledStore::open(&data)?;

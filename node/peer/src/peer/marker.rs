@@ -6,7 +6,7 @@
 //! | The state has | The storage is used if | Before the first write |
 //! |---|---|---|
 //! | a marker | it has that object | |
-//! | a storage of an earlier release | it has data, is surely mounted, or was never written to | the node writes a marker, and records it |
+//! | a storage of an earlier release | it has the oldest archived job; without one, if it has data or was never written to | the node writes a marker, and records it |
 //! | nothing | always, as a new one | the same |
 //!
 //! A marker is an empty object, so an operator accepts an emptied storage by creating it. Its name
@@ -14,17 +14,19 @@
 
 use super::{Shared, Stage};
 use atelier_api::Leader as WayToLeader;
+use atelier_artifacts::is_indexed;
 use atelier_cluster::proposer::Proposer;
 use atelier_ports::blobs::{BlobError, BlobFault, BlobStore, Listed};
 use atelier_ports::view::ViewHandle;
 use atelier_state::cluster::{ClusterChange, Marker};
 use atelier_state::mutants::FeatureBug;
-use atelier_state::{Archive, Command, NodeId, State, features};
+use atelier_state::{Archive, Command, Digest, NodeId, State, features};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::Mutex;
 
 /// The folders that a cluster writes.
 const FOLDERS: [&str; 4] = ["backups", "index", "models", "results"];
@@ -44,6 +46,8 @@ pub(super) struct MarkedStorage {
     proposer: Proposer,
     /// By the node's clock, in seconds.
     verified_until_s: AtomicU64,
+    /// An image of the oldest archived job, and whether the storage had it.
+    proof: Mutex<Option<(Digest, bool)>>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -85,7 +89,8 @@ impl MarkedStorage {
         proposer: Proposer,
     ) -> Arc<MarkedStorage> {
         let (view, verified_until_s) = (leader.log.view_handle(), AtomicU64::new(0));
-        Arc::new(MarkedStorage { store, view, node, leader, proposer, verified_until_s })
+        let proof = Mutex::new(None);
+        Arc::new(MarkedStorage { store, view, node, leader, proposer, verified_until_s, proof })
     }
 
     /// Marks a new directory while the state cannot record markers. Once a node has reported it,
@@ -139,7 +144,7 @@ impl MarkedStorage {
 
         let name = marker_name(&state, state.marker_of(self.location()).unwrap_or(Marker::Awaited));
         drop(state);
-        self.store.get(&name).await?.ok_or(Unverified::Missing(name))?;
+        self.require(name).await?;
         if !self.is_directory() {
             let until = self.leader.clock.now() + BUCKET_VERIFIED_FOR;
             self.verified_until_s.store(until.as_secs(), Ordering::Relaxed);
@@ -154,11 +159,50 @@ impl MarkedStorage {
         }
 
         let name = marker_name(state, Marker::Awaited);
-        let has_data = self.store.folders("").await?.iter().any(|it| FOLDERS.contains(&&**it));
-        if has_data || !may_have_written(state) || self.store.get(&name).await?.is_some() {
-            return Ok(());
+        let is_own = match self.has_oldest_result(state).await {
+            Ok(Some(has_it)) => has_it,
+            Ok(None) if !may_have_written(state) => true,
+            Ok(None) => self.store.folders("").await?.iter().any(|it| FOLDERS.contains(&&**it)),
+            Err(error) => return Err(self.explain(error, name)),
+        };
+        if is_own { Ok(()) } else { self.require(name).await }
+    }
+
+    /// Returns `None` if no job is archived. Later jobs prove nothing, since an earlier release
+    /// may have archived them to the bare mount point.
+    async fn has_oldest_result(&self, state: &State) -> Result<Option<bool>, BlobError> {
+        let known = *self.proof.lock().await;
+        if let Some((image, was_found)) = known {
+            let is_found = is_indexed(&*self.store, state, image).await?;
+            // One that was never found stays the proof, also if its job is erased meanwhile.
+            if is_found || !was_found {
+                *self.proof.lock().await = Some((image, is_found));
+                return Ok(Some(is_found));
+            }
         }
-        Err(Unverified::Missing(name))
+
+        let archived = state.jobs().filter(|(_, job)| job.archive == Archive::Archived);
+        let images =
+            archived.filter_map(|(_, job)| Some((job.accepted, job.artifacts.first()?.digest)));
+        let Some((_, image)) = images.min() else { return Ok(None) };
+        let is_found = is_indexed(&*self.store, state, image).await?;
+        *self.proof.lock().await = Some((image, is_found));
+        Ok(Some(is_found))
+    }
+
+    async fn require(&self, marker: String) -> Result<(), Unverified> {
+        match self.store.get(&marker).await {
+            Ok(found) => found.map(drop).ok_or(Unverified::Missing(marker)),
+            Err(error) => Err(self.explain(error, marker)),
+        }
+    }
+
+    /// A directory that was in use and is missing lacks its marker too.
+    fn explain(&self, error: BlobError, marker: String) -> Unverified {
+        match error.cause {
+            BlobFault::Missing if self.is_directory() => Unverified::Missing(marker),
+            _ => Unverified::Failed(error),
+        }
     }
 
     /// Writes and records a marker, unless another node has. Returns a state that has one.
@@ -305,5 +349,4 @@ fn marker_name(state: &State, marker: Marker) -> String {
 fn may_have_written(state: &State) -> bool {
     state.forgotten_count() > 0
         || state.cluster().storage.values().any(|it| it.encryption.is_some())
-        || state.jobs().any(|(_, job)| job.archive == Archive::Archived)
 }

@@ -5,10 +5,18 @@ use atelier_ports::blobs::BlobStore;
 use std::sync::Arc;
 
 /// Opens the configured store. It sends no request, so a node starts while its bucket is down.
+/// A witness starts without the keys too, since it stores nothing.
 pub(super) fn open(
     settings: Option<&StorageSettings>,
+    is_witness: bool,
 ) -> Result<Option<Arc<dyn BlobStore>>, ConfigError> {
-    settings.map(atelier_blobs::open).transpose()
+    match settings.map(atelier_blobs::open).transpose() {
+        Err(error) if is_witness && error.key == "credentials_file" => {
+            tracing::warn!(%error, "this witness runs without object storage, and finds no kept results");
+            Ok(None)
+        }
+        opened => opened,
+    }
 }
 
 #[cfg(test)]
@@ -29,5 +37,15 @@ mod tests {
         config.storage = Some(unavailable);
         let outside = Outside::open(&config, None).await.expect("the node starts");
         assert_eq!(outside.blobs.expect("the store is open").location(), url);
+    }
+
+    #[test]
+    fn only_a_witness_starts_without_the_keys() {
+        let (url, endpoint) = ("s3://bucket".to_owned(), "http://127.0.0.1:1".to_owned());
+        let credentials_file = "/absent".into();
+        let settings = StorageSettings { url, endpoint, credentials_file, ..Default::default() };
+
+        assert!(super::open(Some(&settings), false).is_err());
+        assert!(super::open(Some(&settings), true).is_ok_and(|store| store.is_none()));
     }
 }

@@ -63,7 +63,7 @@ impl State {
         erasure.cleared.clear();
 
         if scope.job.is_none() {
-            let names = self.file_names.remove(&scope.tenant).unwrap_or_default();
+            let names = self.take_names(&scope.tenant);
             let files = Vec::from_iter(names.values().filter_map(NamedFile::digest));
             self.add_erased_files(index, scope, &files);
         }

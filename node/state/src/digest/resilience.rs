@@ -52,10 +52,14 @@ impl Encoder {
             });
         });
 
-        self.list(&state.cluster.space, |out, (node, Space { free_bytes, full_store_bytes })| {
+        self.list(&state.cluster.space, |out, (node, space)| {
+            let Space { free_bytes, full_store_bytes, is_bounded } = space;
             out.number(node.0);
             out.list(*free_bytes, Encoder::number);
             out.list(*full_store_bytes, Encoder::number);
+            if out.level >= features::RECORDED_FACTS {
+                out.number((*is_bounded).into());
+            }
         });
         self.number(state.cluster.restored_ms);
         self.list(state.webhooks.used_ids.iter(), |out, id| out.bytes(&id.to_bytes()));

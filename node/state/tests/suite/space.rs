@@ -114,6 +114,20 @@ fn space_is_reserved_once_and_until_the_lease_ends() {
 }
 
 #[test]
+fn a_bounded_store_admits_every_tenant_but_no_result_beyond_its_disk() {
+    let mut rig = with_two_leases();
+    store(&mut rig, 3, "tenant=t1", 900 * MB);
+    let mut space = Space::new(Some(100 * MB), None);
+    space.is_bounded = true;
+    rig.apply(&Command::ChangeCluster(ClusterChange::ReportSpace(NodeId(3), space)));
+
+    assert!(rig.state.free_space().admits("t1"));
+    assert_eq!(claim(&mut rig, 1, SpaceClaim::Reserve(90 * MB)), Reply::Refused(Refusal::NoSpace));
+    assert_eq!(claim(&mut rig, 1, SpaceClaim::Reserve(70 * MB)), Reply::Done);
+    assert_eq!(State::from_snapshot(rig.state.to_snapshot()).as_ref(), Ok(&rig.state));
+}
+
+#[test]
 fn a_job_whose_result_does_not_fit_waits_alone_until_it_does() {
     let mut rig = with_two_leases();
     claim(&mut rig, 1, SpaceClaim::Await(150 * MB));

@@ -7,6 +7,10 @@ use std::path::PathBuf;
 
 /// Uploads a PNG that ends with a text, as the tenant `app`.
 fn upload(cluster: &Production, path: &str, name: &str, text: &str) -> Value {
+    upload_as(cluster, &cluster.app_key, path, name, text)
+}
+
+fn upload_as(cluster: &Production, key: &str, path: &str, name: &str, text: &str) -> Value {
     let photo = BASE64_STANDARD.decode(workflows::PHOTO).unwrap();
     cluster.write(name, [&photo, text.as_bytes()].concat());
     let [flag, body] = match path {
@@ -16,7 +20,7 @@ fn upload(cluster: &Production, path: &str, name: &str, text: &str) -> Value {
 
     let mut curl = std::process::Command::new("curl");
     curl.current_dir(cluster.path("")).args(["-fsS", "--noproxy", "*", "--cacert", "ca.pem"]);
-    curl.args(["-H", &format!("Authorization: Bearer {}", cluster.app_key), &flag, &body]);
+    curl.args(["-H", &format!("Authorization: Bearer {key}"), &flag, &body]);
     serde_json::from_slice(&curl.arg(cluster.url(PRIMARY) + path).output().unwrap().stdout).unwrap()
 }
 
@@ -58,4 +62,41 @@ fn a_tenants_unused_uploads_are_erased_after_a_restart_of_all_nodes() {
 
     assert_eq!(traces(&cluster, "PRIVATE"), [] as [PathBuf; 0]);
     assert_eq!(traces(&cluster, "artifacts.owners"), [] as [PathBuf; 0]);
+    let request = json!({"pool": Production::POOL, "workflow": graphs::inverting("named.png")});
+    assert_eq!(cluster.http(PRIMARY, &cluster.app_key, "/api/v1/workflows", Some(&request)).0, 404);
+}
+
+#[test]
+fn a_purged_job_still_owns_its_upload_although_a_witness_accepted_it() {
+    let Some((cluster, [server])) = start([Options::default()]) else { return };
+    let _worker = cluster.start_pool_worker("worker", &cluster.add_pool(), &server, &[]);
+    upload(&cluster, "/upload/image", "photo.png", "PRIVATE picture");
+    let mut workflow = graphs::inverting("photo.png");
+    workflow["9"]["inputs"]["filename_prefix"] = "PRIVATE prefix".into();
+    let id = cluster.submit_workflow(Production::WITNESS, &workflow);
+    files(&cluster, PRIMARY, &until_ended(&cluster, &id));
+    cluster.cli(&["job", "purge", &id, "--yes"]).ok();
+
+    cluster.cli(&["erase", "--job", &id, "--tenant", "app", "--yes"]).ok();
+
+    assert_eq!(traces(&cluster, "PRIVATE"), [] as [PathBuf; 0]);
+}
+
+#[test]
+fn an_erased_tenant_loses_its_share_of_a_file_that_another_needs() {
+    let Some((cluster, [])) = start([]) else { return };
+    drop(cluster.add_pool());
+    cluster.cli(&["config", "set", "pools.tenants.studio=*"]).ok();
+    let own = upload(&cluster, "/api/v1/inputs?name=a.png", "a.png", "PRIVATE");
+    upload_as(&cluster, &cluster.admin_key, "/upload/image", "a.png", "PRIVATE");
+    let path = format!("/view?type=input&filename={}", text(&own["name"]));
+    assert_eq!(cluster.http(PRIMARY, &cluster.app_key, &path, None).0, 200);
+
+    cluster.cli(&["erase", "--tenant", "app", "--yes"]).ok();
+
+    assert_eq!(cluster.http(PRIMARY, &cluster.app_key, &path, None).0, 404);
+    assert_eq!(
+        cluster.http(PRIMARY, &cluster.admin_key, "/view?type=input&filename=a.png", None).0,
+        200
+    );
 }

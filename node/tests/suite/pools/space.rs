@@ -25,6 +25,16 @@ fn move_to_disks(cluster: &mut Production, megabytes: &[u64]) -> Vec<Disk> {
 fn an_oversized_result_waits_alone() {
     with_own_mounts("pools::space::an_oversized_result_waits_alone", || {
         let Some((mut cluster, [server])) = start([Options::default()]) else { return };
+        // The second node's limit fits its disk.
+        let config = cluster.read("peer-2.toml");
+        let mut config: toml::Table = config.parse().unwrap();
+        config
+            .entry("jobs")
+            .or_insert(toml::Table::new().into())
+            .as_table_mut()
+            .unwrap()
+            .insert("image_store_mb_max".into(), 50.into());
+        cluster.write("peer-2.toml", config.to_string());
         let _disks = move_to_disks(&mut cluster, &[128, 128]);
         let _worker = cluster.start_pool_worker("worker", &cluster.add_pool(), &server, &[]);
         files(&cluster, PRIMARY, &run(&cluster, &graphs::plain(1)));

@@ -133,12 +133,17 @@ fn a_bundle_with_an_outdated_token_is_refused() {
 #[test]
 fn a_bundle_for_a_new_node_has_the_storage_and_the_backups_of_the_running_nodes() {
     let Some(cluster) = Production::start_voters() else { return };
+    assert_bundle_has_storage(&cluster, &["--region", "north"]);
+    assert_bundle_has_storage(&cluster, &["--region", "witness", "--witness"]);
+}
+
+fn assert_bundle_has_storage(cluster: &Production, flags: &[&str]) {
     let running: toml::Table = cluster.read("peer-1.toml").parse().unwrap();
     // They were configured after `cluster init`.
     let mut original = running.clone();
     original.retain(|section, _| !["storage", "backup"].contains(&section));
     cluster.write("peer-1.toml", original.to_string());
-    install_current_bundle(&cluster, PRIMARY, &[&new_address(), "--region", "north"]);
+    install_current_bundle(cluster, PRIMARY, &[&[&*new_address()], flags].concat());
 
     let made: toml::Table = cluster.read("peer-1.toml").parse().unwrap();
     for (section, key) in [
@@ -151,6 +156,7 @@ fn a_bundle_for_a_new_node_has_the_storage_and_the_backups_of_the_running_nodes(
         let item = |config: &toml::Table| config[section][key].to_string().replace(['[', ']'], "");
         assert_eq!(item(&made), item(&running), "{section}.{key}");
     }
+    cluster.write("peer-1.toml", running.to_string());
 }
 
 #[test]

@@ -238,14 +238,16 @@ async fn a_storage_gets_its_marker_by_itself_but_not_while_it_is_unmounted() {
 
     cluster.terminate(1);
     fs::rename(&point, &nas).unwrap();
-    fs::create_dir(&point).unwrap();
+    // As an earlier release leaves it, if it has once started without the mount.
+    fs::create_dir_all(point.join("results")).unwrap();
     cluster.upgrade(1, today());
     cluster.start_all();
     risen(&client, atelier_raft::codec::SNAPSHOT_FORMAT).await;
     let waiting = keep(1).await;
     doctor_reports(&cluster, "storage", "marker");
-    assert_eq!(fs::read_dir(&point).unwrap().count(), 0);
+    assert_eq!(fs::read_dir(&point).unwrap().count(), 1);
 
+    fs::remove_dir(point.join("results")).unwrap();
     fs::rename(&nas, &point).unwrap();
     archived(&client, waiting).await;
     let names = fs::read_dir(&point).unwrap().map(|entry| entry.unwrap().path());

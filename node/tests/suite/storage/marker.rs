@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use atelier_client::{ArchiveState, JobId};
 
-use super::generate;
+use super::{generate, names, open};
+use atelier_testing::Minio;
+
 use super::results::doctor_reports;
 use crate::support::backups::{archived, start_cluster};
 use crate::support::{Cluster, Setup};
@@ -54,6 +56,10 @@ async fn archiving_backups_and_erasures_wait_for_the_mount() {
     assert_eq!(erasure.status.code(), Some(7));
     assert_eq!(client.job_info(new).await.unwrap().archive(), ArchiveState::Pending);
     assert_eq!(entries(&point), [] as [PathBuf; 0]);
+
+    // So it looks if the storage lies below the mount point.
+    fs::remove_dir(&point).unwrap();
+    doctor_reports(&cluster, "storage", "mount it");
 
     fs::rename(&nas, &point).unwrap();
     archived(&client, new).await;
@@ -107,4 +113,22 @@ fn a_backup_directory_without_the_nodes_folder_gets_no_backup() {
 
     fs::create_dir(folder).unwrap();
     cluster.cli(&["cluster", "backup"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_waits_for_a_bucket_that_has_just_lost_its_marker() {
+    let Some(minio) = Minio::start() else { return };
+    let setup = Setup { peers: 1, settings: minio.settings_toml(), ..Setup::default() };
+    let (cluster, bucket) = (start_cluster(setup).await, open(&minio));
+    let job = generate(&cluster.client().with_keep(true), 0).await.0.id();
+    archived(&cluster.client(), job).await;
+
+    let marker = names(&*bucket, "").await.into_iter().find(|it| it.ends_with(".marker")).unwrap();
+    bucket.delete(&marker).await.unwrap();
+
+    let erase =
+        |timeout| cluster.run_cli(&["erase", "--tenant", "default", "--yes", "--timeout", timeout]);
+    assert_eq!(erase("12s").status.code(), Some(7));
+    bucket.put(&marker, Default::default()).await.unwrap();
+    assert!(erase("120s").status.success());
 }
