@@ -130,7 +130,7 @@ impl MarkedStorage {
 
     async fn verify(&self, access: Access) -> Result<(), Unverified> {
         let mut state = self.view.state();
-        if state.cluster().id == 0 || FeatureBug::MarkerUnchecked.is_on() {
+        if state.cluster().id == 0 {
             return Ok(());
         }
 
@@ -192,6 +192,7 @@ impl MarkedStorage {
 
     async fn require(&self, marker: String) -> Result<(), Unverified> {
         match self.store.get(&marker).await {
+            Ok(None) if FeatureBug::MarkerUnchecked.is_on() => Ok(()),
             Ok(found) => found.map(drop).ok_or(Unverified::Missing(marker)),
             Err(error) => Err(self.explain(error, marker)),
         }
