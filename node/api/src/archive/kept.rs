@@ -54,6 +54,11 @@ impl Archive {
             else {
                 return Ok(KeptJobs::default());
             };
+            // A node without the cluster's storage would leave out the purged jobs.
+            if self.archiver.is_none() && !state.cluster().storage.is_empty() {
+                self.check_can_archive(&state)?;
+            }
+
             let mut retained = Vec::new();
             if !only_purged {
                 let turn = self.requests.reading.lists.of(&context.principal.client).wait().await;

@@ -24,7 +24,8 @@ impl State {
                 self.add_erased_files(index, scope, files);
             }
             ErasureStep::DropNames(files) if changed.is_some() => {
-                if self.erase_names(&scope.tenant, files, self.cluster.erasures[scope].begun) {
+                let begun = self.cluster.erasures[scope].begun;
+                if self.erase_names(&scope.tenant, files, begun) {
                     let erasure = &mut Arc::make_mut(&mut self.cluster).erasures[scope];
                     erasure.changed = index;
                     erasure.cleared.clear();

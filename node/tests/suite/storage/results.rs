@@ -91,6 +91,23 @@ async fn a_failing_bucket_delays_only_backups_and_archiving() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_the_clusters_storage_refuses_to_list_kept_jobs() {
+    let bucket = tempfile::tempdir().unwrap();
+    let settings = format!("[storage]\nurl = 'file://{}'\n", bucket.path().display());
+    let mut cluster =
+        Cluster::prepare(Setup { engine: false, settings: settings.clone(), ..Setup::default() });
+    let config = fs::read_to_string(cluster.config(3)).unwrap();
+    fs::write(cluster.config(3), config.replace(&settings, "")).unwrap();
+    cluster.start_all();
+    crate::support::risen(&cluster.client(), atelier_raft::codec::SNAPSHOT_FORMAT).await;
+    cluster.client_of(1).back_up_to_storage(false).await.unwrap();
+
+    assert_eq!(cluster.get(1, "/api/v1/kept").await.0, 200);
+    let (status, body) = cluster.get(3, "/api/v1/kept").await;
+    assert!(status != 200 && body.contains("no object storage"), "{status}: {body}");
+}
+
 /// Generates a kept and an ordinary result, and checks that a purge deletes only the latter.
 async fn jobs_continue(client: &Client, seed: u64) -> JobId {
     let (kept, images) = generate(&client.with_keep(true), seed).await;
