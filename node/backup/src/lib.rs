@@ -21,8 +21,8 @@ pub mod archive;
 mod bucket;
 mod directory;
 mod file;
-mod folder_record;
 mod legacy;
+mod mount_check;
 mod owner;
 mod restore;
 #[cfg(test)]
@@ -44,12 +44,15 @@ pub use atelier_ports::backups::{StoredBackup, age};
 use atelier_artifacts::Artifacts;
 use atelier_artifacts::inventory::Pin;
 use atelier_artifacts::models::{Models, bucket as models};
+use atelier_blobs::DirectoryBlobs;
 use atelier_ports::backups::{BackupService, Made, Notices, Standing};
+use atelier_ports::blobs::BlobStore;
 use atelier_ports::mount::Mount;
 use atelier_ports::tasks;
 use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, RaftStatus};
-use atelier_state::State;
+use atelier_state::cluster::ClusterChange;
+use atelier_state::{Command, State, features};
 use directory::Place;
 use futures_util::future::BoxFuture;
 use owner::Owner;
@@ -70,6 +73,8 @@ const RETRY: Duration = Duration::from_secs(600);
 const SETTLE: Duration = Duration::from_secs(60);
 /// For the directory to respond at all.
 const RESPONSE_MAX: Duration = Duration::from_secs(30);
+/// For the log to record that the directory is shared.
+const RECORD_MAX: Duration = Duration::from_secs(5);
 
 /// Copies that outlive this peer's machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,6 +146,7 @@ pub struct Backups {
     models: Option<Arc<Models>>,
     mount: Mount,
     data: Option<PathBuf>,
+    propose: Option<archive::Propose>,
 }
 
 /// Somebody who waits for a backup.
@@ -166,6 +172,7 @@ impl Backups {
             models: None,
             mount,
             data: None,
+            propose: None,
         }
     }
 
@@ -175,10 +182,11 @@ impl Backups {
         Backups { models, ..self }
     }
 
-    /// Records in a data directory where the backups are, so that an unmounted directory gets none.
+    /// Records in a data directory and in the log where the backups are, so that an unmounted
+    /// directory gets none.
     #[must_use]
-    pub fn with_data_directory(self, data: Option<PathBuf>) -> Backups {
-        Backups { data, ..self }
+    pub fn with_records(self, data: Option<PathBuf>, propose: archive::Propose) -> Backups {
+        Backups { data, propose: Some(propose), ..self }
     }
 
     fn since(&self, standing: &Standing) -> Duration {
@@ -269,9 +277,49 @@ impl Backups {
 
         if let Some(data) = self.data.clone() {
             let folder = self.folder_path();
-            blocking(move || folder_record::check(&data, &folder)).await?;
+            blocking(move || mount_check::check(&data, &folder)).await?;
+        }
+        if self.is_marked_as_shared() && self.is_local().await && self.folders().await?.is_empty() {
+            return Err(mount_check::unmounted("the other nodes' backups", &self.folder_path()));
         }
         Ok(self.folder_path())
+    }
+
+    fn is_marked_as_shared(&self) -> bool {
+        let location = mount_check::shared_location(self.directory(), &self.cluster);
+        self.view.state().marker_of(&location).is_some()
+    }
+
+    async fn is_local(&self) -> bool {
+        DirectoryBlobs::new(self.directory()).may_be_unmounted().await
+    }
+
+    async fn folders(&self) -> io::Result<Vec<PathBuf>> {
+        let (directory, cluster) = (self.directory().to_owned(), self.cluster.clone());
+        blocking(move || mount_check::node_folders(&directory, &cluster)).await
+    }
+
+    /// Records that nodes share the directory, if it shows that. The next backup tries again.
+    async fn mark_as_shared(&self) {
+        let is_due =
+            self.view.state().features() >= features::RECORDED_FACTS && !self.is_marked_as_shared();
+        let Some(propose) = self.propose.as_ref().filter(|_| is_due) else { return };
+
+        // The folder of a node that this one has replaced may be on the same disk.
+        let status = self.parts.status.borrow().clone();
+        let others = status.addresses.keys().filter(|node| **node != status.node);
+        let mut others = others.map(|it| directory::of_node(self.directory(), &self.cluster, *it));
+        let folders = self.folders().await.unwrap_or_default();
+        if !others.any(|folder| folders.contains(&folder)) && self.is_local().await {
+            return;
+        }
+
+        let location = mount_check::shared_location(self.directory(), &self.cluster);
+        let mark =
+            propose(Command::ChangeCluster(ClusterChange::MarkStorage(status.node, location)));
+        if let Some(Err(error)) = self.parts.clock.timeout(RECORD_MAX, mark).await {
+            tracing::debug!(error, "cannot record that the backup directory is shared");
+        }
     }
 
     fn folder_path(&self) -> PathBuf {
@@ -283,7 +331,7 @@ impl Backups {
         let has_backup = self.standing.lock().newest_ms > 0;
         let Some(data) = self.data.clone().filter(|_| has_backup) else { return };
         let folder = self.folder_path();
-        if let Err(error) = blocking(move || folder_record::write(&data, &folder)).await {
+        if let Err(error) = blocking(move || mount_check::write(&data, &folder)).await {
             tracing::warn!(%error, "cannot record the folder of the backups");
         }
     }
@@ -346,6 +394,7 @@ impl Backups {
         tracing::info!(file, index = log_index, bytes, missing, "backup complete");
         self.note(Ok(Standing { newest_ms: made_ms, missing, missing_model_files, failed: None }));
         self.record_folder().await;
+        self.mark_as_shared().await;
         let failed = place.clean(self.settings.keep).await.err().map(|it| it.to_string());
         if let Some(error) = &failed {
             tracing::warn!(error, "cannot remove old backups or their images");

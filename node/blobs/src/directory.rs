@@ -8,6 +8,7 @@ use atelier_ports::mount::Mount;
 use atelier_ports::tasks;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use rustix::fs::{Access, access};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
@@ -138,6 +139,14 @@ fn check_root(root: &Path, was_mount_point: &AtomicBool) -> Result<(), Failure> 
         was_mount_point.store(true, Ordering::Relaxed);
     } else if was_mount_point.load(Ordering::Relaxed) {
         return Err((BlobFault::Missing, "it was unmounted; mount it again".to_owned()));
+    }
+
+    // For a caller without a marker, this is the only sign of a file system that was never mounted.
+    let is_read_only = access(root, Access::WRITE_OK).is_err();
+    if is_read_only && fs::read_dir(root).map_err(failure)?.next().is_none() {
+        let detail = "the directory is empty and not writable; mount it, or change its owner";
+        let error = io::Error::new(ErrorKind::PermissionDenied, detail);
+        return Err((BlobFault::Denied, group::explain(root, error).to_string()));
     }
     Ok(())
 }

@@ -166,6 +166,26 @@ fn an_unmounted_mount_point_is_not_an_empty_store() {
 }
 
 #[test]
+fn a_read_only_directory_is_a_store_unless_it_is_empty() {
+    with_own_mounts("tests::a_read_only_directory_is_a_store_unless_it_is_empty", || {
+        let parent = tempfile::tempdir().expect("a temporary directory");
+        let disk = Disk::mounted(parent.path().join("image"), parent.path().join("mnt"), 16 << 20);
+        let [empty, filled] = ["empty", "filled"].map(|name| disk.place.join(name));
+        fs::create_dir(&empty).and_then(|()| fs::create_dir(&filled)).expect("created");
+        fs::write(filled.join("kept"), "x").expect("written");
+
+        // Permissions do not stop root.
+        let mut remount = std::process::Command::new("mount");
+        remount.args(["-o", "remount,ro"]).arg(&disk.place);
+        assert!(remount.status().expect("mount runs").success());
+
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        runtime.block_on(check_fails(&DirectoryBlobs::new(empty), BlobFault::Denied));
+        assert_eq!(runtime.block_on(names(&DirectoryBlobs::new(filled), "")), ["kept"]);
+    });
+}
+
+#[test]
 fn a_local_mount_may_stand_in_for_the_storage() {
     with_own_mounts("tests::a_local_mount_may_stand_in_for_the_storage", || {
         let parent = tempfile::tempdir().expect("a temporary directory");

@@ -83,6 +83,11 @@ pub trait BlobStore: Send + Sync + 'static {
         Box::pin(ready(None))
     }
 
+    /// Reads the cluster's marker now, if this store needs one, and fails without it.
+    fn verify_marker(&self) -> BoxFuture<'_, Result<(), BlobError>> {
+        Box::pin(ready(Ok(())))
+    }
+
     /// Deletes an object. A missing one is no error.
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>>;
 

@@ -85,13 +85,19 @@ impl Sweep<'_> {
         if FeatureBug::ErasureSkipsArchive.is_on() {
             return Ok(());
         }
+
+        // Other calls trust a bucket for a while, but finding nothing in an emptied one proves nothing.
+        let blobs = &self.archiver.parts.blobs;
+        blobs.verify_marker().await?;
+
         self.delete_results().await?;
         let lists_all_files = self.erasure.files.len() < STEP_FILES_MAX;
         match self.scope.job.filter(|_| lists_all_files) {
             Some(job) if !self.is_in_tenant_index(job).await? => self.search_index_of(job).await?,
             _ => self.search(&self.layout.index(), "").await?,
         }
-        Ok(self.archiver.old.erase(self.state, self.scope).await?)
+        self.archiver.old.erase(self.state, self.scope).await?;
+        Ok(blobs.verify_marker().await?)
     }
 
     async fn delete_results(&self) -> Result<(), Failure> {

@@ -7,6 +7,7 @@ use atelier_artifacts::models::Models;
 use atelier_backup::{BackupParts, Backups, BucketBackups, BucketParts};
 use atelier_cluster::liveness::LivenessTable;
 use atelier_cluster::models::is_first_model_pending;
+use atelier_cluster::proposer::Proposer;
 use atelier_metrics::metrics::Metrics;
 use atelier_ports::Log;
 use atelier_raft::RaftNode;
@@ -24,7 +25,7 @@ impl Destinations {
     pub(super) fn new(
         config: &Config,
         outside: &Outside,
-        raft: &RaftNode,
+        (raft, proposer): (&RaftNode, &Proposer),
         (artifacts, models): (&Arc<Artifacts>, &Option<Arc<Models>>),
         metrics: &Arc<Metrics>,
         liveness: &Arc<LivenessTable>,
@@ -41,9 +42,10 @@ impl Destinations {
             }
         };
         let directory = settings.has_directory().then(|| {
+            let data = outside.files.clone().filter(|it| *it == config.data);
             Backups::new(parts(settings.directory.clone()), settings.clone(), cluster.clone())
                 .with_models(models.clone())
-                .with_data_directory(outside.files.clone().filter(|it| *it == config.data))
+                .with_records(data, super::archive::propose_with(proposer.clone()))
         });
         let store = outside.blobs.clone().filter(|_| config.backs_up_to_storage());
         let bucket = store.map(|store| {

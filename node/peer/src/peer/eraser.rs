@@ -197,13 +197,6 @@ impl Eraser {
             scrub.through = None;
         }
 
-        // The storage's calls trust a bucket for a while. Finding nothing in another proves nothing.
-        if let Some(storage) = self.artifacts.bucket().filter(|_| !due.is_empty())
-            && let Some(marker) = storage.missing_marker().await
-        {
-            return Err(format!("the marker {marker} is missing").into());
-        }
-
         for (scope, erasure) in due {
             let is_swept = self.archiver.iter().all(|it| it.has_erased(scope, erasure.begun));
             if is_swept && !sweep.waiting.contains(scope) {

@@ -237,6 +237,10 @@ impl MarkedStorage {
         if self.leader.clock.now().as_secs() < self.verified_until_s.load(Ordering::Relaxed) {
             return Ok(());
         }
+        self.check_now(access).await
+    }
+
+    async fn check_now(&self, access: Access) -> Result<(), BlobError> {
         self.verify(access).await.map_err(|failure| match failure {
             Unverified::Failed(error) => error,
             Unverified::Missing(name) => self.failure(format!(
@@ -329,6 +333,11 @@ impl BlobStore for MarkedStorage {
             self.verified_until_s.store(0, Ordering::Relaxed);
             Some(format!("{}/{name}", self.location()))
         })
+    }
+
+    fn verify_marker(&self) -> BoxFuture<'_, Result<(), BlobError>> {
+        self.verified_until_s.store(0, Ordering::Relaxed);
+        Box::pin(self.check_now(Access::Read))
     }
 
     fn location(&self) -> &str {

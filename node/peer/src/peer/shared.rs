@@ -106,11 +106,12 @@ impl Shared {
         let models = models::open(&config, &outside, &raft, &lines);
         let artifacts = open_artifacts(&config, &outside, &raft, &lines, &metrics, overrides);
         let artifacts = Arc::new(artifacts.with_models(models.clone()));
-        let stores = (&artifacts, &models);
+        let (consensus, stores) = ((&raft, &proposer), (&artifacts, &models));
+        let backups = Destinations::new(&config, &outside, consensus, stores, &metrics, &liveness);
 
         Shared {
             joiners: Default::default(),
-            backups: Destinations::new(&config, &outside, &raft, stores, &metrics, &liveness),
+            backups,
             tracer: tracer(&config, &outside),
             config,
             outside,

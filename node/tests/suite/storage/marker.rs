@@ -2,15 +2,17 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use atelier_client::{ArchiveState, JobId};
 
 use super::{generate, names, open};
+use atelier_raft::codec::SNAPSHOT_FORMAT;
 use atelier_testing::Minio;
 
 use super::results::doctor_reports;
 use crate::support::backups::{archived, start_cluster};
-use crate::support::{Cluster, Setup};
+use crate::support::{Cluster, Setup, risen};
 
 fn entries(directory: &Path) -> Vec<PathBuf> {
     fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect()
@@ -115,20 +117,54 @@ fn a_backup_directory_without_the_nodes_folder_gets_no_backup() {
     cluster.cli(&["cluster", "backup"]);
 }
 
+#[test]
+fn a_new_node_makes_no_backup_to_the_mount_point_of_a_shared_directory() {
+    let folder = tempfile::tempdir().unwrap();
+    let (point, nas) = (folder.path().join("mnt"), folder.path().join("nas"));
+    fs::create_dir(&point).unwrap();
+    let settings = format!("[backup]\ndirectory = {point:?}\n");
+    let cluster = Cluster::start(Setup { engine: false, settings, ..Setup::default() });
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let back_up = |node| runtime.block_on(async { cluster.client_of(node).back_up().await });
+    runtime.block_on(async { risen(&cluster.client(), SNAPSHOT_FORMAT).await });
+    back_up(1).unwrap();
+    back_up(2).unwrap();
+
+    fs::rename(&point, &nas).unwrap();
+    fs::create_dir(&point).unwrap();
+    let refusal = back_up(3).unwrap_err().to_string();
+
+    assert!(refusal.contains("unmounted"), "{refusal}");
+    assert_eq!(entries(&point), [] as [PathBuf; 0]);
+    fs::rename(&nas, &point).unwrap();
+    back_up(3).unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn an_erasure_waits_for_a_bucket_that_has_just_lost_its_marker() {
+async fn an_erasure_waits_for_a_bucket_that_has_just_been_emptied() {
     let Some(minio) = Minio::start() else { return };
     let setup = Setup { peers: 1, settings: minio.settings_toml(), ..Setup::default() };
     let (cluster, bucket) = (start_cluster(setup).await, open(&minio));
     let job = generate(&cluster.client().with_keep(true), 0).await.0.id();
     archived(&cluster.client(), job).await;
 
-    let marker = names(&*bucket, "").await.into_iter().find(|it| it.ends_with(".marker")).unwrap();
-    bucket.delete(&marker).await.unwrap();
-
+    let mut objects = Vec::new();
+    for name in names(&*bucket, "").await {
+        objects.push((name.clone(), bucket.get(&name).await.unwrap().unwrap()));
+        bucket.delete(&name).await.unwrap();
+    }
     let erase =
         |timeout| cluster.run_cli(&["erase", "--tenant", "default", "--yes", "--timeout", timeout]);
     assert_eq!(erase("12s").status.code(), Some(7));
-    bucket.put(&marker, Default::default()).await.unwrap();
-    assert!(erase("120s").status.success());
+
+    objects.sort_by_key(|(name, _)| name.ends_with(".marker"));
+    for (name, bytes) in objects {
+        bucket.put(&name, bytes).await.unwrap();
+    }
+    // A second command would begin a second erasure.
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !names(&*bucket, "results").await.is_empty() {
+        assert!(Instant::now() < deadline, "the erasure has left the result");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
 }
