@@ -11,16 +11,16 @@ pub(crate) use record::{FileOwner, Holder};
 use crate::Artifacts;
 use atelier_ports::blob_store::ShelfError;
 use atelier_proto::peer::v1::FindArtifactsRequest;
-use atelier_state::{Digest, JobId, LogIndex, State};
+use atelier_state::{Digest, JobId, LogIndex, NodeId, State};
 use bytes::Bytes;
-use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use tokio::sync::MutexGuard;
 
-/// The records of one file beyond which those of jobs, ended attempts and earlier originals are dropped.
+/// The records of one file beyond which those of ended attempts, and of earlier jobs and originals,
+/// are dropped. Each tenant's last job stays, so that erasing all jobs of an upload erases it.
 const RECORDS_MAX: usize = 32;
 
 /// A file that is being stored or copied.
@@ -99,7 +99,7 @@ impl Artifacts {
     }
 
     /// Records that an accepted job owns its inputs, so that its erasure finds them after its purge.
-    /// One record is enough, so only a node that lacks a file tells the others.
+    /// Returns once two nodes have each record, or all have responded.
     pub async fn note_inputs(
         &self,
         tenant: &str,
@@ -107,34 +107,41 @@ impl Artifacts {
         accepted: LogIndex,
         files: &[Digest],
     ) {
-        let owner = FileOwner { tenant: tenant.into(), holder: Holder::Job(job, accepted) };
-        let lacking = self.add_owner(&owner, files).await;
-        if lacking.is_empty() {
+        if files.is_empty() {
             return;
         }
 
+        let owner = FileOwner { tenant: tenant.into(), holder: Holder::Job(job, accepted) };
+        let mut records =
+            Vec::from_iter(self.add_owner(&owner, files).await.into_iter().map(u8::from));
+
         let (status, unresponsive) = (self.parts.status.borrow().clone(), self.unresponsive());
-        let request = FindArtifactsRequest {
-            new_owner: owner.encode(),
-            ..self.question(lacking.into_iter())
-        };
+        let question = self.question(files.iter().copied());
+        let request = FindArtifactsRequest { new_owner: owner.encode(), ..question };
         let others =
             status.addresses.keys().filter(|it| **it != status.node && !unresponsive.contains(it));
-        join_all(others.map(|node| self.ask(*node, request.clone(), self.settings.call))).await;
+        let ask = |node: &NodeId| self.ask(*node, request.clone(), self.settings.call);
+
+        let mut replies = FuturesUnordered::from_iter(others.map(ask));
+        while records.iter().any(|count| *count < 2)
+            && let Some(reply) = replies.next().await
+        {
+            for (count, is_added) in records.iter_mut().zip(reply.unwrap_or_default().stored) {
+                *count += u8::from(is_added);
+            }
+        }
     }
 
-    /// Adds an owner to the files that this node has, and returns the others.
-    pub(crate) async fn add_owner(&self, owner: &FileOwner, files: &[Digest]) -> Vec<Digest> {
-        let mut lacking = Vec::new();
+    /// Adds an owner to the files that this node has, and returns for each whether it did.
+    pub(crate) async fn add_owner(&self, owner: &FileOwner, files: &[Digest]) -> Vec<bool> {
+        let mut added = Vec::new();
         for file in files {
             let _lock = self.traffic.lock(*file).await;
             let before = self.owners_here(*file).await.unwrap_or_default();
             let owners = merged(&self.state(), &before, std::slice::from_ref(owner));
-            if before.is_empty() || self.set_owners(*file, &owners).await.is_err() {
-                lacking.push(*file);
-            }
+            added.push(!before.is_empty() && self.set_owners(*file, &owners).await.is_ok());
         }
-        lacking
+        added
     }
 
     /// Begins a transfer, which an erasure of its file waits for.
@@ -199,9 +206,20 @@ pub(crate) fn decoded<'a>(
 fn merged(state: &State, before: &[FileOwner], added: &[FileOwner]) -> Vec<FileOwner> {
     let is_crowded = before.len() >= RECORDS_MAX;
     let is_fitted = |owner: &FileOwner| matches!(owner.holder, Holder::FittedFrom(_));
+    let mut last_jobs = BTreeMap::new();
+    for owner in before.iter().chain(added) {
+        let last = last_jobs.entry(&owner.tenant).or_insert(None);
+        *last = owner.accepted().max(*last);
+    }
+
     let stays = |owner: &&FileOwner| {
         let is_last_original = is_fitted(owner) && !added.iter().any(is_fitted);
-        !is_crowded || owner.is_upload() || owner.is_running(state) || is_last_original
+        let is_last_job = owner.accepted().is_some_and(|it| last_jobs[&owner.tenant] == Some(it));
+        !is_crowded
+            || owner.is_upload()
+            || owner.is_running(state)
+            || is_last_original
+            || is_last_job
     };
     let all = BTreeSet::from_iter(before.iter().filter(stays).chain(added));
 
@@ -210,4 +228,25 @@ fn merged(state: &State, before: &[FileOwner], added: &[FileOwner]) -> Vec<FileO
         older.is_upload() && newer.is_upload() && older.tenant == newer.tenant
     });
     owners
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tenants_last_job_stays_however_many_other_jobs_use_the_file() {
+        let job = |tenant: &str, index: u64| FileOwner {
+            tenant: tenant.into(),
+            holder: Holder::Job(JobId(index.into()), LogIndex(index)),
+        };
+
+        let mut owners = vec![job("ada", 1), job("ada", 2)];
+        for index in 3..100 {
+            owners = merged(&State::default(), &owners, &[job("bob", index)]);
+        }
+
+        assert!(owners.len() <= RECORDS_MAX);
+        assert!(owners.contains(&job("ada", 2)) && owners.contains(&job("bob", 99)), "{owners:?}");
+    }
 }

@@ -7,6 +7,7 @@ use crate::messages::{Messages, errors};
 use atelier_engine::text_to_image::pictures_of;
 use atelier_proto::client::v1 as wire;
 use atelier_state::{Command, Digest, LogIndex, Reply, Submit};
+use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -93,16 +94,15 @@ impl Admission {
 
         let mut outcomes = Vec::new();
         for job in pending {
-            let outcome = async {
-                let (id, keep, inputs) = job?;
-                let proposed = replies.next().expect("each command has a reply");
+            let job = job.map(|job| (job, replies.next().expect("each command has a reply")));
+            outcomes.push(async move {
+                let ((id, keep, inputs), proposed) = job?;
                 let reply = self.replica.acknowledge(proposed, format_args!("job {id}"))?;
                 self.note_inputs(inputs, &reply.1).await;
                 self.accepted(context, reply, keep).await
-            };
-            outcomes.push(outcome.await);
+            });
         }
-        outcomes
+        join_all(outcomes).await
     }
 
     /// Refuses the repeat of a deleted job without the log, which would hold its prompt again.

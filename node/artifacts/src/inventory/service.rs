@@ -105,7 +105,7 @@ impl Artifacts {
                 reply.owners.extend(records.map_err(|it| Status::internal(it.to_string()))?);
             }
             None if let Some(owner) = FileOwner::decode(&new_owner) => {
-                self.add_owner(&owner, &digests).await;
+                reply.stored = self.add_owner(&owner, &digests).await;
             }
             None if verify => {
                 for digest in digests {

@@ -63,6 +63,12 @@ impl FileOwner {
         matches!(self.holder, Holder::Upload(_))
     }
 
+    /// Returns the accepted index, if the holder is a job.
+    pub(crate) fn accepted(&self) -> Option<LogIndex> {
+        let Holder::Job(_, accepted) = self.holder else { return None };
+        Some(accepted)
+    }
+
     /// Whether it is a lease that may still name the file. This node may have yet to see it begin.
     pub(crate) fn is_running(&self, state: &State) -> bool {
         let Holder::Lease(job, token) = self.holder else { return false };

@@ -83,6 +83,20 @@ fn a_purged_job_still_owns_its_upload_although_a_witness_accepted_it() {
 }
 
 #[test]
+fn both_copies_of_an_upload_record_the_job_that_uses_it() {
+    let Some((cluster, [server])) = start([Options::default()]) else { return };
+    let _worker = cluster.start_pool_worker("worker", &cluster.add_pool(), &server, &[]);
+    upload(&cluster, "/upload/image", "photo.png", "PRIVATE picture");
+
+    let id = cluster.submit_workflow(PRIMARY, &graphs::inverting("photo.png"));
+
+    let digest = blake3::hash(&std::fs::read(cluster.path("photo.png")).unwrap()).to_hex();
+    let mut records = traces(&cluster, &format!("job.{id}."));
+    records.retain(|path| path.to_string_lossy().contains(digest.as_str()));
+    assert!(records.len() >= 2, "{records:?}");
+}
+
+#[test]
 fn an_erased_tenant_loses_its_share_of_a_file_that_another_needs() {
     let Some((cluster, [])) = start([]) else { return };
     drop(cluster.add_pool());
