@@ -173,9 +173,20 @@ impl Archive {
         self.clock.timeout(OBJECTS_READ_MAX, folder).await?.ok()?
     }
 
+    /// Returns `None` if the cluster has no archive.
+    ///
+    /// # Errors
+    /// UNAVAILABLE if only other nodes can read it, so that a client asks one of those.
+    fn reader(&self) -> Result<Option<&dyn ArchiveService>, Status> {
+        if self.archiver.is_none() && !self.replica.state().cluster().storage.is_empty() {
+            return Err(errors::archive_on_other_nodes().status(Code::Unavailable));
+        }
+        Ok(self.archiver.as_deref())
+    }
+
     /// Reads a job that the state does not have from the archive.
     async fn archived_job(&self, identity: &Identity, id: JobId) -> Result<wire::Job, Status> {
-        let archive = self.archiver.as_ref().filter(|_| identity.may(Permission::Generate));
+        let archive = self.reader()?.filter(|_| identity.may(Permission::Generate));
         let archive = archive.ok_or_else(|| not_found(id))?;
         let job = archive.job(id, identity.confined_to()).await.map_err(not_read)?;
         job.map(|job| convert::job(&job, 0)).ok_or_else(|| not_found(id))
@@ -187,7 +198,7 @@ impl Archive {
         identity: &Identity,
         image: Digest,
     ) -> Result<Option<Bytes>, Status> {
-        let archive = self.archiver.as_ref().filter(|_| identity.may(Permission::Generate));
+        let archive = self.reader()?.filter(|_| identity.may(Permission::Generate));
         let Some(archive) = archive else { return Ok(None) };
         let is_visible = match identity.confined_to() {
             Some(tenant) => archive.has_image(image, tenant),

@@ -54,10 +54,7 @@ impl Archive {
             else {
                 return Ok(KeptJobs::default());
             };
-            // A node without the cluster's storage would leave out the purged jobs.
-            if self.archiver.is_none() && !state.cluster().storage.is_empty() {
-                self.check_can_archive(&state)?;
-            }
+            let archive = self.reader()?;
 
             let mut retained = Vec::new();
             if !only_purged {
@@ -71,7 +68,7 @@ impl Archive {
             }
             // If the state fills the page, the archive is needed only for the ids between its jobs.
             let lowest = (retained.len() > limit).then(|| retained[limit - 1]);
-            let mut archived = match &self.archiver {
+            let mut archived = match archive {
                 Some(archive) if !FeatureBug::PurgedJobUnlisted.is_on() => {
                     let ids = lowest.unwrap_or(JobId(0))..=highest;
                     let page = archive.page(&state, identity.confined_to(), ids, limit);

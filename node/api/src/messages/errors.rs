@@ -578,6 +578,9 @@ crate::message_catalog! {
         "job {job} belongs to the tenant {tenant}; name that one, or none";
     pub(crate) erase_needs_tenant(job) =
         "job {job} is unknown, or its record is damaged; to erase what is left of it, name its tenant too";
+    pub(crate) archive_on_other_nodes() =
+        "this node has no object storage, so it cannot look for kept results; ask another node, or \
+         set storage.url on this one";
     pub(crate) keep_needs_storage() =
         "this node has no object storage to keep results in; set storage.url on every node";
     pub(crate) stars_need_level(needed, level) =

@@ -119,6 +119,9 @@ crate::message_catalog! {
     pub(crate) upload_name_is_text(input, node, name) =
         "the input {input} of node {node} is text, so \"{name}\" there does not mean the upload of \
          that name; to load the upload, name it in the loader's own input";
+    pub(crate) upload_name_assumed(input, node, name) =
+        "no server of the pool has described the class of node {node} yet, so \"{name}\" in its \
+         input {input} means the file of that name; if it is text, submit again once a worker is ready";
     pub(crate) upload_overwritten(name) =
         "the upload \"{name}\" was overwritten before any job had used its earlier content, and this \
          job has the newest; give each file its own name, or set comfy.upload_names=content";

@@ -40,6 +40,14 @@ pub(super) struct Binding {
     pub(super) used: Vec<NameFile>,
 }
 
+/// What a pool's catalog says about the inputs of a graph.
+#[derive(Default)]
+struct Declared {
+    texts: BTreeSet<Place>,
+    /// The nodes whose class no server has described.
+    unknown_nodes: BTreeSet<String>,
+}
+
 impl Binding {
     /// Puts the stored names into a graph.
     pub(super) fn apply(&self, graph: &mut Graph) {
@@ -76,9 +84,9 @@ impl Pools {
                 || named(&state, tenant, path).is_some()
                 || self.renamed_to(tenant, path).is_some()
         });
-        let texts = match admitting_pool(&state, pool, tenant) {
-            Ok(pool) if !paths.is_empty() => self.text_inputs(&pool, &request.graph).await?,
-            _ => BTreeSet::new(),
+        let Declared { texts, unknown_nodes } = match admitting_pool(&state, pool, tenant) {
+            Ok(pool) if !paths.is_empty() => self.declared(&pool, &request.graph).await?,
+            _ => Declared::default(),
         };
 
         let mut binding = Binding::default();
@@ -99,6 +107,10 @@ impl Pools {
                 self.check_not_renamed(tenant, &text, &path, &request.graph)?;
                 continue;
             };
+            if let Some((node, input)) = places.iter().find(|it| unknown_nodes.contains(&it.0)) {
+                let text = warnings::upload_name_assumed(input, node, &text);
+                binding.warnings.push(warning("workflow", text));
+            }
             if upload.is_some_and(|file| file.replaced_unused) {
                 binding.warnings.push(warning("workflow", warnings::upload_overwritten(&text)));
             }
@@ -158,10 +170,14 @@ impl Pools {
         Ok(binding)
     }
 
-    async fn text_inputs(&self, pool: &str, graph: &Graph) -> Result<BTreeSet<Place>, Status> {
+    async fn declared(&self, pool: &str, graph: &Graph) -> Result<Declared, Status> {
         let (catalog, graph) = (self.catalogs.pool_catalog(pool).await?, graph.clone());
+        let unknown = graph.nodes().iter().filter(|it| catalog.class(&it.class_type).is_none());
+        let unknown_nodes = unknown.map(|node| node.id.clone()).collect();
+
         let describe = move |class: &str| serde_json::from_slice(&catalog.class(class)?).ok();
-        self.requests.beside(move || Ok(graph.text_inputs(describe))).await
+        let texts = self.requests.beside(move || Ok(graph.text_inputs(describe))).await?;
+        Ok(Declared { texts, unknown_nodes })
     }
 
     /// Returns the stored name of an upload or a result.

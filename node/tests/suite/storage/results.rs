@@ -92,7 +92,7 @@ async fn a_failing_bucket_delays_only_backups_and_archiving() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_the_clusters_storage_refuses_to_list_kept_jobs() {
+async fn a_node_without_the_clusters_storage_leaves_kept_jobs_to_the_others() {
     let bucket = tempfile::tempdir().unwrap();
     let settings = format!("[storage]\nurl = 'file://{}'\n", bucket.path().display());
     let mut cluster =
@@ -104,8 +104,11 @@ async fn a_node_without_the_clusters_storage_refuses_to_list_kept_jobs() {
     cluster.client_of(1).back_up_to_storage(false).await.unwrap();
 
     assert_eq!(cluster.get(1, "/api/v1/kept").await.0, 200);
-    let (status, body) = cluster.get(3, "/api/v1/kept").await;
-    assert!(status != 200 && body.contains("no object storage"), "{status}: {body}");
+    let (job, image) = (format!("jobs/{:026}", 7), format!("artifacts/{}", "7".repeat(64)));
+    for path in ["kept", &job, &image] {
+        let (status, body) = cluster.get(3, &format!("/api/v1/{path}")).await;
+        assert!(status == 503 && body.contains("no object storage"), "{path}: {status}: {body}");
+    }
 }
 
 /// Generates a kept and an ordinary result, and checks that a purge deletes only the latter.

@@ -44,6 +44,7 @@ const summaries = new Map(
     foreign_file: "结果中有一张图片由其他任务保存",
     pool_seed_shared: "所有图片使用了同一个种子",
     upload_name_is_text: "文本输入中的文件名未被视为上传文件",
+    upload_name_assumed: "未知输入中的文件名被视为上传文件",
     upload_overwritten: "上传文件在使用前已被覆盖",
     previews_dropped: "结果中省略了工作流的部分预览图",
     ...importSummaries,

@@ -66,6 +66,17 @@ async fn every_string_that_equals_a_name_is_bound_unless_the_catalog_declares_te
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_name_that_is_bound_without_a_catalog_warns() {
+    let door = studio();
+    door.send(overwrite("logo", b"new")).await;
+
+    let (bound, warnings) = door.bound(naming(json!({ "text_g": "logo" }))).await;
+
+    assert_eq!(door.content_of(&bound["text_g"]).await, "new");
+    assert_eq!(warnings, ["upload_name_assumed"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_job_warns_only_if_an_overwritten_file_was_never_used() {
     let door = studio_with_catalog().await;
     for (contents, is_warned) in [(&["a"][..], false), (&["b"], false), (&["c", "d"], true)] {

@@ -390,6 +390,8 @@ export const errors: Record<string, string> = {
   erase_other_tenant: "任务 {job} 属于租户 {tenant}；请指定该租户，或不指定租户",
   erase_needs_tenant: "任务 {job} 不存在，或其记录已损坏；要彻底删除它的残留数据，请同时指定其租户",
   keep_needs_level: "保留结果需要功能级别 {needed}，而集群处于级别 {level}",
+  archive_on_other_nodes:
+    "此节点没有对象存储，无法查找保留的结果；请改用其他节点，或在此节点上设置 storage.url",
   keep_needs_storage: "此节点没有用于保留结果的对象存储；请在每个节点上设置 storage.url",
   stars_need_level: "未设置 storage.url 时，保留结果需要功能级别 {needed}，而集群处于级别 {level}",
   tenant_stars_full:

@@ -46,6 +46,8 @@ export const warnings: Record<string, string> = {
   control_has_no_step: "ControlNet 不起作用：control_start 和 control_end 之间没有实际运行的步骤",
   upload_name_is_text:
     "节点 {node} 的输入 {input} 是文本，因此其中的“{name}”不指向同名的上传文件；如需加载该文件，请在加载节点自己的输入中填写其名称",
+  upload_name_assumed:
+    "池中尚无服务器描述过节点 {node} 的类，因此其输入 {input} 中的“{name}”被视为同名文件；如果它是文本，请在 worker 就绪后重新提交",
   upload_overwritten:
     "上传文件“{name}”的旧内容尚未被任何任务使用就已被覆盖，本任务使用的是最新内容；请为每个文件使用不同的名称，或设置 comfy.upload_names=content",
   workflow_credential_removed:
