@@ -75,7 +75,7 @@ test: tools ## Run the tests and a sample of simulation seeds. CI runs this and 
 test-crate: tools ## Test one crate, reusing the build of make test: make test-crate P=http ONLY=openai
 	@cargo test --locked -p "atelier-$(P)" -p workspace-hack --tests -- $(ONLY)
 
-lint: tools ## Check the formatting, and run clippy, Ruff and mypy.
+lint: tools ## Check the formatting and the crates' licences, and run clippy, Ruff and mypy.
 	@.ci/lint
 
 fix: ## Format and apply lint suggestions; changes files.

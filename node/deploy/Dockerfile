@@ -16,7 +16,7 @@ COPY . .
 RUN if [ -e Cargo.toml ]; then \
         apt-get update \
         && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
-            build-essential ca-certificates nodejs npm rustup \
+            build-essential ca-certificates nodejs npm python3 rustup \
         && rustup toolchain install 1.95 --profile minimal \
         && RUSTUP_TOOLCHAIN=1.95 make package \
         && mv target/package/atelier_*.deb . \
