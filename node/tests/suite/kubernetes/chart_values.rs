@@ -1,5 +1,7 @@
 //! The values that the Helm chart accepts and rejects. These tests need no API server.
 
+use serde_json::{Value, json};
+
 use super::helm::{OPTIONS, helm};
 use super::{are_installed, run, try_run};
 
@@ -110,6 +112,42 @@ fn a_pool_has_its_own_workers_and_scaling() {
     assert!(!restoring.contains("atelier-pool-studio"), "{restoring}");
     let error = render("template atelier --kube-version 1.28.0", "").unwrap_err();
     assert!(error.contains("Kubernetes 1.29"), "{error}");
+}
+
+#[test]
+fn a_pools_server_has_the_workers_restrictions_and_no_secret() {
+    if !are_installed(&["helm"]) {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let config = directory.path().join("config");
+    let words = format!("{TEMPLATE_POOL} --show-only templates/pools.yaml");
+    let render = |values| run(&mut helm(&config, &words, &format!("{POOL},{values}")));
+    let server = |values| -> Value {
+        let objects = render(values);
+        let line = objects.lines().find(|line| line.contains(r#""name":"server""#)).unwrap();
+        serde_json::from_str(line.trim_start_matches([' ', '-'])).unwrap()
+    };
+
+    let mut restrictions =
+        json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}});
+    let expected = json!({
+        "image": "comfyui",
+        "name": "server",
+        "restartPolicy": "Always",
+        "securityContext": restrictions,
+        "volumeMounts": [],
+    });
+    assert_eq!(server(OPTIONS), expected);
+    let pod = render(OPTIONS);
+    assert!(pod.contains("automountServiceAccountToken: false"), "{pod}");
+    assert!(!pod.contains("secretName") && !pod.contains("shareProcessNamespace"), "{pod}");
+
+    restrictions["runAsUser"] = json!(7);
+    let adjusted = server("pools.studio.server.securityContext.runAsUser=7");
+    assert_eq!(adjusted["securityContext"], restrictions);
+    let privileged = server("pools.studio.server.securityContext.privileged=true");
+    assert_eq!(privileged["securityContext"], json!({"privileged": true}));
 }
 
 #[test]

@@ -73,9 +73,13 @@ topologySpreadConstraints:
 {{- end -}}
 image: {{ quote $role.image }}
 resources: {{ mergeOverwrite $implied ($role.resources | deepCopy) | toJson }}
-securityContext:
-  allowPrivilegeEscalation: false
-  capabilities: {drop: [ALL]}
+securityContext: {{- include "atelier.restrictions" . | nindent 2 }}
+{{- end }}
+
+{{/* The securityContext of every container. */}}
+{{- define "atelier.restrictions" -}}
+allowPrivilegeEscalation: false
+capabilities: {drop: [ALL]}
 {{- end }}
 
 {{/* Takes workers.volume. The default holds one version of Z-Image-Turbo, and fits a 100 GB machine of GKE. */}}

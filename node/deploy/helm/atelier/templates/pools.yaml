@@ -10,6 +10,12 @@
 {{- $mounts = append $mounts (dict "name" "files" "subPath" . "mountPath" (print $pool.directory "/" .)) }}
 {{- end }}
 {{- end }}
+{{- $server := deepCopy $pool.server }}
+{{- $own := $server.securityContext | default dict }}
+{{- /* Kubernetes rejects a privileged container that may not escalate its privileges. */}}
+{{- if not $own.privileged }}
+{{- $_ := set $server "securityContext" (mergeOverwrite (include "atelier.restrictions" $ | fromYaml) $own) }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -31,7 +37,7 @@ spec:
       {{- include "atelier.podSettings" $pod | nindent 6 }}
       # As a sidecar, the server stops only after the worker has finished its job.
       initContainers:
-        - {{ merge (dict "name" "server" "restartPolicy" "Always" "volumeMounts" $mounts) $pool.server | toJson }}
+        - {{ merge (dict "name" "server" "restartPolicy" "Always" "volumeMounts" $mounts) $server | toJson }}
       containers:
         - name: atelierd
           command:
