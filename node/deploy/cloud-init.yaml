@@ -5,7 +5,7 @@ write_files:
   - path: /etc/atelier/worker.token
     permissions: "0600"
     content: atw_REPLACE
-  - path: /etc/atelier/environment
+  - path: /etc/atelier/worker.environment
     permissions: "0600"
     content: |
       # Fail instead of falling back to the CPU.

@@ -1,8 +1,60 @@
 //! The files of `node/deploy` that start workers outside Kubernetes.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
 use crate::support::today;
+
+const NODE_UNIT: &str = include_str!("../../deploy/atelierd.service");
+const WORKER_UNIT: &str = include_str!("../../deploy/atelier-worker.service");
+
+/// The beginnings of the settings in which the two units may differ.
+const OWN_SETTINGS: [&str; 15] = [
+    "CacheDirectory=",
+    "Environment",
+    "ExecStart=/",
+    "Group=",
+    "InaccessiblePaths=-/etc/atelier/environment",
+    "LimitNOFILE=",
+    "LoadCredential=",
+    "LogsDirectory",
+    "RestartSec=",
+    "StateDirectory=",
+    "TimeoutStartSec=",
+    "TimeoutStopSec=",
+    "Type=",
+    "User=",
+    "WorkingDirectory=",
+];
+
+fn service_settings(unit: &str) -> impl Iterator<Item = &str> {
+    let section = unit.lines().skip_while(|line| *line != "[Service]");
+    section.filter(|line| !line.starts_with('#') && line.contains('='))
+}
+
+#[test]
+fn both_units_have_the_same_restrictions() {
+    let is_common = |line: &&str| !OWN_SETTINGS.iter().any(|own| line.starts_with(own));
+    let [node, worker] = [NODE_UNIT, WORKER_UNIT]
+        .map(|unit| BTreeSet::from_iter(service_settings(unit).filter(is_common)));
+
+    assert_eq!(node, worker);
+    for setting in ["LimitCORE=0", "UMask=0077", "NoNewPrivileges=yes"] {
+        assert!(node.contains(setting), "{setting}");
+    }
+    // Such a command could run as root, with the service's variables and directories.
+    assert!(!node.iter().any(|line| line.starts_with("Exec")), "{node:?}");
+}
+
+#[test]
+fn a_worker_has_neither_the_nodes_user_nor_its_variables() {
+    for key in ["User=", "Group=", "EnvironmentFile="] {
+        let [node, worker] = [NODE_UNIT, WORKER_UNIT].map(|unit| {
+            BTreeSet::from_iter(service_settings(unit).filter(|line| line.starts_with(key)))
+        });
+        assert!(!worker.is_empty() && worker.is_disjoint(&node), "{worker:?}");
+    }
+}
 
 #[test]
 fn the_autoscaler_passes_its_tests() {
@@ -15,8 +67,7 @@ fn the_autoscaler_passes_its_tests() {
 
 #[test]
 fn the_unit_does_not_restart_a_worker_with_a_damaged_token() {
-    let unit = include_str!("../../deploy/atelier-worker.service");
-    let setting = |key| unit.lines().find_map(|line| line.strip_prefix(key)).expect(key);
+    let setting = |key| WORKER_UNIT.lines().find_map(|line| line.strip_prefix(key)).expect(key);
     let (name, path) = setting("LoadCredential=").split_once(':').unwrap();
     assert!(include_str!("../../deploy/cloud-init.yaml").contains(&format!("path: {path}\n")));
 

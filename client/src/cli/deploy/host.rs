@@ -1,4 +1,4 @@
-//! The changes that `atelier deploy install` makes to its machine: the account, directories and files.
+//! The changes that `atelier deploy install` makes to its machine: accounts, directories and files.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -10,9 +10,13 @@ use anyhow::{Context as _, ensure};
 use atelier_files::atomic::{self, Durability};
 
 use super::bundle::DATA_DIRECTORY;
+use super::directory::Directory;
+use super::worker_user;
 
-/// The user and the group of both services.
-const USER: &str = "atelier";
+/// The user and the group of a node.
+pub(super) const NODE_USER: &str = "atelier";
+/// Those of a worker, which may run untrusted code and so must not read a node's secrets.
+pub(super) const WORKER_USER: &str = "atelier-worker";
 /// Begins the name of a folder in the data directory that holds an earlier node's data.
 const SET_ASIDE: &str = "set-aside-";
 /// What a node keeps of its cluster in its data directory.
@@ -21,19 +25,22 @@ const NODE_ENTRIES: [&str; 6] =
 /// The file there that names the member whose place the node takes.
 const REPLACES: &str = "replaces";
 
-/// Returns the services' group. Creates it and their user if necessary, since the tarball does not.
-pub(super) fn service_group() -> anyhow::Result<u32> {
-    let find = || execute("id", &["-g", USER]);
-    let group = find().or_else(|_| {
-        let (home, shell) = (format!("--home-dir={DATA_DIRECTORY}"), "--shell=/usr/sbin/nologin");
-        execute("useradd", &["--system", "--user-group", &home, shell, USER])?;
-        find()
-    })?;
-    group.trim().parse().context("`id -g` did not print a number")
+/// Returns a service's group. Creates it and its user if necessary, since the tarball does not.
+pub(super) fn service_group(user: &str) -> anyhow::Result<u32> {
+    id("-g", user).or_else(|_| {
+        let home = if user == WORKER_USER { worker_user::HOME } else { DATA_DIRECTORY };
+        let shell = "--shell=/usr/sbin/nologin";
+        execute("useradd", &["--system", "--user-group", "--home-dir", home, shell, user])?;
+        id("-g", user)
+    })
 }
 
-/// Adds the services' user to the group of NVIDIA's device files, unless everybody may use them.
-pub(super) fn allow_gpus() -> anyhow::Result<()> {
+fn id(flag: &str, user: &str) -> anyhow::Result<u32> {
+    execute("id", &[flag, user])?.trim().parse().context("`id` did not print a number")
+}
+
+/// Adds a user to the group of NVIDIA's device files, unless everybody may use them.
+pub(super) fn allow_gpus(user: &str) -> anyhow::Result<()> {
     let Ok(device) = fs::metadata("/dev/nvidiactl") else { return Ok(()) };
     if device.mode() & 0o006 == 0o006 || device.gid() == 0 {
         return Ok(());
@@ -44,12 +51,34 @@ pub(super) fn allow_gpus() -> anyhow::Result<()> {
     if execute("getent", &["group", &gid]).is_err() {
         execute("groupadd", &["--gid", &gid, &format!("gpu-{gid}")])?;
     }
-    execute("usermod", &["--append", "--groups", &gid, USER]).map(drop)
+    execute("usermod", &["--append", "--groups", &gid, user]).map(drop)
 }
 
-/// Creates a directory that only the services' user can enter, or gives that user an existing one.
-pub(super) fn create_directory(path: &str) -> anyhow::Result<()> {
-    execute("install", &["-d", "-m700", "-o", USER, "-g", USER, "--", path]).map(drop)
+/// Creates a directory that only a service's user can enter, or gives that user an existing one.
+pub(super) fn create_directory(path: &str, user: &str) -> anyhow::Result<()> {
+    let directory =
+        Directory::open(Path::new(path)).with_context(|| format!("cannot create {path}"))?;
+    chown(directory.path(), Some(id("-u", user)?), Some(id("-g", user)?))
+        .and_then(|()| fs::set_permissions(directory.path(), Permissions::from_mode(0o700)))
+        .with_context(|| format!("cannot give {path} to the user {user}"))
+}
+
+/// Prepares the folder of a log that Supervisor opens as root. The service can only read there.
+pub(super) fn protect_log(log: &str, user: &str) -> anyhow::Result<()> {
+    let (folder, _) = log.rsplit_once('/').expect("a log's path is absolute");
+    execute("install", &["-d", "-m750", "-o", "root", "-g", user, folder])?;
+
+    // Up to release 0.4, the service owned the folder, so it may have left links there.
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let found = entry.metadata()?;
+        let is_of_operator = found.is_symlink() && found.uid() == 0;
+        let is_plain = found.is_dir() || (found.is_file() && found.nlink() == 1);
+        if !is_plain && !is_of_operator {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
 }
 
 /// Writes a file atomically and durably. Only its owner and `group` can ever read it.
@@ -72,11 +101,13 @@ pub(super) fn write(
     atomic::commit(file, &directory.join(name), Durability::Full)
 }
 
-/// Lets a group read a file, if that exists.
+/// Lets only its owner and a group read a file, if that exists.
 pub(super) fn share(path: &Path, group: u32) -> io::Result<()> {
-    let Ok(found) = path.metadata() else { return Ok(()) };
+    if !path.exists() {
+        return Ok(());
+    }
     chown(path, None, Some(group))?;
-    fs::set_permissions(path, Permissions::from_mode(found.mode() | 0o040))
+    fs::set_permissions(path, Permissions::from_mode(0o640))
 }
 
 /// Whether every user can read a file of variables, one of which holds a key or a token.
@@ -114,16 +145,17 @@ pub(super) fn is_of_a_node(directory: &Path) -> bool {
 pub(super) fn set_aside(directory: &Path) -> io::Result<PathBuf> {
     let now_s = time::OffsetDateTime::now_utc().unix_timestamp();
     let folder = directory.join(format!("{SET_ASIDE}{now_s}"));
-    fs::create_dir(&folder)?;
-    for name in NODE_ENTRIES.into_iter().filter(|name| directory.join(name).exists()) {
-        fs::rename(directory.join(name), folder.join(name))?;
+    let (from, to) = (Directory::open(directory)?, Directory::open(&folder)?);
+    for name in NODE_ENTRIES.into_iter().filter(|name| from.path().join(name).exists()) {
+        fs::rename(from.path().join(name), to.path().join(name))?;
     }
     Ok(folder)
 }
 
 /// Allows the node of a data directory to take a member's place, once.
 pub(super) fn note_replacement(directory: &Path, member: u64) -> anyhow::Result<()> {
-    Ok(write(directory, REPLACES, &format!("{member}\n"), Some(service_group()?))?)
+    let (directory, group) = (Directory::open(directory)?, service_group(NODE_USER)?);
+    Ok(write(&directory.path(), REPLACES, &format!("{member}\n"), Some(group))?)
 }
 
 /// Runs a program, and returns its standard output.

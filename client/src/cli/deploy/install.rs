@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use atelier_proto::worker_token::{TokenError, WorkerToken};
 
-use super::admission;
 use super::args::InstallArgs;
 use super::bundle::{Bundle, CONFIG_DIRECTORY, DATA_DIRECTORY};
 use super::ca::CA_CERTIFICATE;
-use super::host::{self, has_data, write};
+use super::host::{self, NODE_USER, has_data, write};
 use super::manager::{Managed, NODE, Program, WORKER};
 use super::mounts::missing_mount;
 use super::node_config::NodeConfig;
+use super::{admission, worker_user};
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::text::note;
@@ -23,6 +23,7 @@ const INPUT_BYTES_MAX: usize = 64 * 1024;
 const CONFIG: &str = "peer.toml";
 const TOKEN: &str = "worker.token";
 const ENVIRONMENT: &str = "environment";
+const WORKER_ENVIRONMENT: &str = "worker.environment";
 /// The settings in the Debian package's `peer.toml`, which any bundle replaces.
 const PACKAGED_CONFIG: &str =
     "node = 1\ndata = '/var/lib/atelier'\nengine.model = '/usr/share/atelier/toy/model'";
@@ -61,15 +62,28 @@ pub(super) async fn run(context: &Context, args: &InstallArgs) -> Result<Exit, F
     let find = || Managed::find(service.program, args.supervisor.as_deref());
     let managed = (!args.no_start).then(find).transpose()?;
 
+    let group = host::service_group(service.program.user)?;
+    if worker_user::is_shared() {
+        match managed.as_ref().filter(|_| service.bundle.is_none()) {
+            Some(worker) => worker.separate_worker()?,
+            None => note(
+                "warning: this machine's worker still has the user atelier, which can read a \
+                 node's secrets; see \"Upgrade a worker of release 0.4\" in \
+                 docs/reference/services.md",
+            ),
+        }
+    }
+
     let is_current = service.bundle.as_ref().is_some_and(|it| it.settings().is_current());
     if let Some(managed) = managed.as_ref().filter(|_| is_current || !missing.is_empty()) {
         managed.stop()?;
     }
-    service.write_files(
-        directory,
-        &missing,
-        managed.as_ref().is_some_and(Managed::is_supervisor),
-    )?;
+    service.write_files(directory, &missing, group)?;
+    service.prepare_environment(directory, group)?;
+    if service.bundle.is_none() && managed.as_ref().is_some_and(Managed::is_supervisor) {
+        // There, the worker itself reads it.
+        host::share(&directory.join(TOKEN), group).context("cannot share the token")?;
+    }
     if let Some(bundle) = &service.bundle {
         prepare_data(bundle, args.fresh)?;
     }
@@ -95,10 +109,10 @@ fn prepare_data(bundle: &Bundle, is_fresh: bool) -> anyhow::Result<()> {
             folder.display()
         ));
     }
-    host::create_directory(MEMBERS_DIRECTORY)?;
+    host::create_directory(MEMBERS_DIRECTORY, NODE_USER)?;
     if !has_data(Path::new(data))? {
         // A restore needs it before the service would create it.
-        host::create_directory(data)?;
+        host::create_directory(data, NODE_USER)?;
         note(&config.first_start());
     }
     bundle.replaces.map_or(Ok(()), |member| host::note_replacement(Path::new(data), member))
@@ -152,7 +166,9 @@ impl Service {
                 let what = "--join, --fresh and --data need a bundle, but got a worker token";
                 Err(Failure::new(Exit::Usage, what)
                     .hint("leave them out; the token names its nodes")
-                    .hint("a worker's directory is ATELIER_DATA in /etc/atelier/environment"))
+                    .hint(
+                        "a worker's directory is ATELIER_DATA in /etc/atelier/worker.environment",
+                    ))
             }
             Input::Worker(token) => {
                 let installed = atelier_files::text::read(&directory.join(TOKEN)).ok();
@@ -279,10 +295,9 @@ impl Service {
         &self,
         directory: &Path,
         files: &[(&str, &str)],
-        is_supervisor: bool,
+        group: u32,
     ) -> anyhow::Result<()> {
-        let group = host::service_group()?;
-        host::allow_gpus()?;
+        host::allow_gpus(self.program.user)?;
         for (name, text) in files {
             // systemd reads a worker's token as root.
             write(directory, name, text, self.bundle.is_some().then_some(group))
@@ -292,18 +307,40 @@ impl Service {
         if files.is_empty() {
             note("the files are already installed");
         }
+        Ok(())
+    }
 
-        // Under Supervisor, the service itself reads them.
-        for name in [TOKEN, ENVIRONMENT].into_iter().filter(|_| is_supervisor) {
-            host::share(&directory.join(name), group)?;
+    /// Lets each service read only its own environment file. Under Supervisor, it does that itself.
+    fn prepare_environment(&self, directory: &Path, group: u32) -> anyhow::Result<()> {
+        let (of_node, of_worker) =
+            (directory.join(ENVIRONMENT), directory.join(WORKER_ENVIRONMENT));
+        if host::exposes_secret(&of_node) {
+            let path = of_node.display();
+            note(&format!("warning: until now, every user could read the secrets in {path}"));
         }
-        if host::exposes_secret(&directory.join(ENVIRONMENT)) {
+
+        if of_node.exists() {
+            host::share(&of_node, host::service_group(NODE_USER)?)?;
+        } else if self.bundle.is_some() {
+            // The operator's secrets then go into a file that has the right mode.
+            write(directory, ENVIRONMENT, "", Some(group))?;
+        }
+        if self.bundle.is_some() {
+            return Ok(());
+        }
+
+        let variables = atelier_files::text::read(&of_node).unwrap_or_default();
+        let variables = worker_user::variables_of(&variables);
+        if !of_worker.exists() && !variables.is_empty() {
+            write(directory, WORKER_ENVIRONMENT, &variables, Some(group))?;
             note(&format!(
-                "warning: every user can read the secrets in {CONFIG_DIRECTORY}/{ENVIRONMENT}; run: \
-                 chmod o-r {CONFIG_DIRECTORY}/{ENVIRONMENT}"
+                "wrote {} with some variables of {}, which a worker does not read; add any others \
+                 that it needs",
+                of_worker.display(),
+                of_node.display()
             ));
         }
-        Ok(())
+        Ok(host::share(&of_worker, group)?)
     }
 }
 

@@ -6,7 +6,8 @@ use std::process::Command;
 use anyhow::Context as _;
 
 use super::bundle::DATA_DIRECTORY;
-use super::host::{create_directory, execute};
+use super::host::{NODE_USER, WORKER_USER, create_directory, execute, protect_log};
+use super::worker_user;
 use crate::cli::daemon;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::text::note;
@@ -22,6 +23,7 @@ const LOG_LINES: &str = "6";
 pub(super) struct Program {
     /// The name of its unit, and of its program in Supervisor.
     pub(super) name: &'static str,
+    pub(super) user: &'static str,
     /// What Supervisor needs, and systemd has in the unit.
     supervisor_file: &'static str,
     directories: &'static [&'static str],
@@ -30,16 +32,18 @@ pub(super) struct Program {
 
 pub(super) const NODE: Program = Program {
     name: "atelierd",
+    user: NODE_USER,
     supervisor_file: include_str!("../../../../node/deploy/supervisor.conf"),
-    directories: &[DATA_DIRECTORY, "/var/log/atelier", "/var/cache/atelier"],
+    directories: &[DATA_DIRECTORY, "/var/cache/atelier"],
     log: "/var/log/atelier/supervisor.log",
 };
 
 pub(super) const WORKER: Program = Program {
     name: "atelier-worker",
+    user: WORKER_USER,
     supervisor_file: include_str!("../../../../node/deploy/supervisor-worker.conf"),
-    directories: &["/var/lib/atelier-worker", "/var/log/atelier"],
-    log: "/var/log/atelier/worker.log",
+    directories: &[worker_user::HOME],
+    log: "/var/log/atelier-worker/supervisor.log",
 };
 
 /// A service under its manager.
@@ -99,6 +103,36 @@ impl Managed {
         self.supervisor_file.is_some()
     }
 
+    /// Stops a worker that has the node's user, and gives it its own from the next start on.
+    pub(super) fn separate_worker(&self) -> Result<(), Failure> {
+        let file = self.supervisor_file.as_ref();
+        let is_known = self.is_supervisor() && self.is_known();
+        if let Some(file) = file.filter(|file| is_known && !self.is_in(file)) {
+            let what = format!("the worker needs a new user, but is not in {}", file.display());
+            return Err(Failure::new(Exit::Conflict, what)
+                .hint("give --supervisor the file that has its program"));
+        }
+
+        self.stop()?;
+        if let Some(file) = file.filter(|file| self.is_in(file)) {
+            worker_user::separate_in_supervisor(file, &self.heading())
+                .with_context(|| format!("cannot write {}", file.display()))?;
+        }
+        if is_known {
+            // Supervisor then reads the changed file at the next start.
+            execute("supervisorctl", &["remove", self.program.name])?;
+        }
+        worker_user::separate()?;
+        if !self.is_supervisor() {
+            execute("systemctl", &["daemon-reload"])?;
+        }
+        note(&format!(
+            "the worker's user is now {WORKER_USER}; give it any other folder that the worker or \
+             its server writes"
+        ));
+        Ok(())
+    }
+
     pub(super) fn stop(&self) -> anyhow::Result<()> {
         let name = self.program.name;
         if matches!(self.process(), Process::Running { .. }) {
@@ -115,7 +149,7 @@ impl Managed {
 
     /// Starts the service unless it runs, also at every boot. Does not wait until it is ready.
     pub(super) fn start(&self) -> Result<(), Failure> {
-        let name = self.program.name;
+        let Program { name, user, .. } = *self.program;
         let Some(file) = &self.supervisor_file else {
             execute("systemctl", &["enable", name])?;
             // An earlier failure must not be taken for one of this start.
@@ -123,17 +157,21 @@ impl Managed {
             return Ok(execute("systemctl", &["start", "--no-block", name]).map(drop)?);
         };
 
-        self.program.directories.iter().try_for_each(|path| create_directory(path))?;
+        self.program.directories.iter().try_for_each(|path| create_directory(path, user))?;
+        protect_log(self.program.log, user)?;
         if self.is_known() {
             // If the process exits at once, `process` shows that.
             drop(execute("supervisorctl", &["start", name]));
             return Ok(());
         }
 
-        let daemon = daemon::locate(Exit::Failed)?.display().to_string();
-        let text = self.program.supervisor_file.replace("/usr/local/bin/atelierd", &daemon);
-        std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))?;
-        note(&format!("wrote {}", file.display()));
+        if !self.is_in(file) {
+            let daemon = daemon::locate(Exit::Failed)?.display().to_string();
+            let text = self.program.supervisor_file.replace("/usr/local/bin/atelierd", &daemon);
+            std::fs::write(file, text)
+                .with_context(|| format!("cannot write {}", file.display()))?;
+            note(&format!("wrote {}", file.display()));
+        }
         execute("supervisorctl", &["update", name]).map(drop).map_err(|error| {
             Failure::from(error)
                 .hint("the [include] section of supervisord.conf must match that file")
@@ -186,6 +224,10 @@ impl Managed {
 
     fn heading(&self) -> String {
         format!("[program:{}]", self.program.name)
+    }
+
+    fn is_in(&self, file: &Path) -> bool {
+        std::fs::read_to_string(file).is_ok_and(|text| text.contains(&self.heading()))
     }
 
     /// Whether Supervisor has the program, perhaps from a file that the operator has changed.

@@ -7,6 +7,7 @@ mod backend;
 pub(crate) mod bundle;
 pub(crate) mod ca;
 mod current_bundle;
+mod directory;
 mod gdnsd;
 mod host;
 mod install;
@@ -19,6 +20,7 @@ mod node_config;
 mod proxy;
 #[cfg(test)]
 mod tests;
+mod worker_user;
 
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
 use crate::cli::failure::{Exit, Failure};
