@@ -40,6 +40,7 @@ pub fn history_to_proto(history: &History) -> Option<pb::HistorySnapshot> {
         jobs: history.leases.iter().map(of_job).collect(),
         events: history.events.iter().cloned().map(event_to_proto).collect(),
         term: history.term,
+        below_admin: history.below_admin.iter().copied().collect(),
     })
 }
 
@@ -50,6 +51,7 @@ pub fn history_to_proto(history: &History) -> Option<pb::HistorySnapshot> {
 pub fn history_from_proto(snapshot: pb::HistorySnapshot) -> Result<History, DecodeError> {
     let mut history = History::default();
     history.term = snapshot.term;
+    history.below_admin = snapshot.below_admin.into_iter().collect();
     for record in snapshot.jobs {
         let leases = record.leases.iter().map(lease_from_proto).collect();
         history.leases.insert(job("history.job", &record.job)?, leases);

@@ -70,10 +70,15 @@ impl State {
     pub fn apply(&mut self, index: LogIndex, command: &Command) -> Reply {
         self.mark_applied(index);
 
-        validate::check_at(command, self.features.0)
+        let records = self.trail.len();
+        let reply = validate::check_at(command, self.features.0)
             .and_then(|()| self.check_features(command))
             .and_then(|()| self.execute(index, command))
-            .unwrap_or_else(Reply::Refused)
+            .unwrap_or_else(Reply::Refused);
+        if self.trail.len() > records {
+            self.trim_trail();
+        }
+        reply
     }
 
     pub(crate) fn execute(&mut self, index: LogIndex, command: &Command) -> Result<Reply, Refusal> {
@@ -125,21 +130,30 @@ impl State {
             Command::Delete(jobs) => self.delete(jobs),
             Command::ChangeRegions(change) => self.change_regions(index, change),
             Command::ChangeCluster(change) => self.change_cluster(index, change),
-            Command::OnBehalfOf(Caller::Worker(worker), command) => {
-                self.check_worker_command(*worker, command)?;
+            Command::OnBehalfOf(caller, command) => {
+                self.noting_role(*caller, |state| state.execute_for(index, *caller, command))
+            }
+        }
+    }
+
+    fn execute_for(
+        &mut self,
+        index: LogIndex,
+        caller: Caller,
+        command: &Command,
+    ) -> Result<Reply, Refusal> {
+        match (caller, command) {
+            (Caller::Worker(worker), _) => {
+                self.check_worker_command(worker, command)?;
                 self.execute(index, command)
             }
-            Command::OnBehalfOf(_, command) if mutants::FeatureBug::RevokedKeyWrites.is_on() => {
-                self.execute(index, command)
+            _ if mutants::FeatureBug::RevokedKeyWrites.is_on() => self.execute(index, command),
+            _ if !self.auth.admits(caller) => Err(Refusal::AccessRevoked),
+            (Caller::Key(key), Command::Submit(it)) => self.submit_with_key(index, key, it),
+            (Caller::Key(key), Command::WithWebhook(target, it)) => {
+                self.submit_with_webhook(index, Some(key), target, it)
             }
-            Command::OnBehalfOf(caller, command) => match (caller, &**command) {
-                _ if !self.auth.admits(*caller) => Err(Refusal::AccessRevoked),
-                (Caller::Key(key), Command::Submit(it)) => self.submit_with_key(index, *key, it),
-                (Caller::Key(key), Command::WithWebhook(target, it)) => {
-                    self.submit_with_webhook(index, Some(*key), target, it)
-                }
-                _ => self.execute(index, command),
-            },
+            _ => self.execute(index, command),
         }
     }
 

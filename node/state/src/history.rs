@@ -29,6 +29,8 @@ pub struct History {
     pub events: Vector<Event>,
     /// The term of the last leader that is among the events.
     pub term: u64,
+    /// For each of the newest records of the audit log, whether its caller was no admin.
+    pub below_admin: Vector<bool>,
 }
 
 /// One lease of a job. Times are milliseconds of the wall clock, and 0 until they are known.

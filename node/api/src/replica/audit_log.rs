@@ -10,6 +10,7 @@ use crate::error::refused;
 use atelier_cluster::proposer::Proposer;
 use atelier_ports::tasks;
 use atelier_proto::client::v1 as wire;
+use atelier_state::auth::Caller;
 use atelier_state::{Author, Command, NoteAct, Reply, features, validate};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,6 +21,8 @@ pub(crate) struct Record {
     /// None where the trail cannot take it.
     proposer: Option<Proposer>,
     author: Author,
+    /// `None` for an admin, whose record must not fail because it has just revoked its own key.
+    caller: Option<Caller>,
     deadline: Duration,
     /// None while nothing is done.
     pub(crate) act: Option<String>,
@@ -43,7 +46,7 @@ impl Replica {
     pub(crate) fn record(&self, author: Author, deadline: Duration) -> Record {
         let proposer = (self.view().state.features() >= features::AUDITED_ACTIONS)
             .then(|| self.proposer.clone());
-        Record { proposer, author, deadline, act: None }
+        Record { proposer, author, caller: self.caller_below_admin(), deadline, act: None }
     }
 
     /// Does what changes something, and records it.
@@ -107,8 +110,11 @@ impl Record {
     fn write(&mut self) -> Option<impl Future<Output = ()> + Send + use<>> {
         let (act, proposer) = (self.act.take()?, self.proposer.take()?);
         let (author, deadline) = (std::mem::take(&mut self.author), self.deadline);
+        let mut note = Command::NoteAct(NoteAct { act: act.clone(), author: author.clone() });
+        if let Some(caller) = self.caller {
+            note = Command::OnBehalfOf(caller, Box::new(note));
+        }
         Some(async move {
-            let note = Command::NoteAct(NoteAct { act: act.clone(), author: author.clone() });
             let reason = match proposer.propose_within(note, deadline).await {
                 Ok((_, Reply::Refused(refusal))) => refusal.to_string(),
                 Ok(_) => return,

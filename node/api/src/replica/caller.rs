@@ -25,6 +25,13 @@ impl Replica {
         }
     }
 
+    /// Returns the running operation's caller, if the audit log must know that it is no admin.
+    pub(super) fn caller_below_admin(&self) -> Option<Caller> {
+        let identity = IDENTITY.try_with(Identity::clone).ok()?;
+        let is_recorded = self.state().features() >= features::RECORDED_FACTS;
+        identity.caller().filter(|_| is_recorded && identity.role() != Some(Role::Admin))
+    }
+
     /// Checks the running operation's caller against this node's state as it is now.
     pub(super) fn recheck_caller(&self) -> Result<(), Status> {
         if atelier_state::mutants::FeatureBug::RevokedKeyWrites.is_on() {

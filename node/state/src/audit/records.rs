@@ -170,9 +170,9 @@ fn check_settings(state: &State) -> Result<(), Violation> {
 }
 
 fn check_trail(state: &State) -> Result<(), Violation> {
-    ensure(state.trail.len() <= limits::TRAIL_MAX, Invariant::S6, || {
-        format!("{} acts", state.trail.len())
-    })?;
+    let is_bounded = state.history.below_admin.len() <= state.trail.len()
+        && [false, true].iter().all(|kind| state.acts_by(*kind).count() <= limits::TRAIL_MAX);
+    ensure(is_bounded, Invariant::S6, || format!("{} acts", state.trail.len()))?;
     let indexes: Vec<_> = state.trail().map(|record| record.index).collect();
     let is_past = indexes.is_sorted() && indexes.last().is_none_or(|it| *it <= state.applied);
     ensure(is_past, Invariant::S7, || "acts do not follow the log".to_owned())?;

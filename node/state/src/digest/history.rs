@@ -20,7 +20,7 @@ impl Encoder {
         });
     }
 
-    fn history(&mut self, History { leases, events, term }: &History) {
+    fn history(&mut self, History { leases, events, term, below_admin }: &History) {
         self.list(leases.iter(), |out, (job, records)| {
             out.bytes(&job.to_bytes());
             out.list(records.iter().copied(), Encoder::lease_record);
@@ -32,6 +32,7 @@ impl Encoder {
             out.text(cause);
         });
         self.number(*term);
+        self.list(below_admin.iter(), |out, it| out.number((*it).into()));
     }
 
     fn lease_record(&mut self, record: LeaseRecord) {

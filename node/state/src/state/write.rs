@@ -8,7 +8,6 @@ use crate::lists::Lists;
 use crate::queue::Group;
 use crate::reply::LogIndex;
 use crate::roster::NodeId;
-use crate::trail::TrailRecord;
 use crate::webhooks::Webhook;
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -156,13 +155,6 @@ impl State {
         }
         if self.webhooks.used_ids.len() > limits::WEBHOOK_IDS_MAX {
             self.webhooks.used_ids.remove_min();
-        }
-    }
-
-    pub(crate) fn note_act(&mut self, record: TrailRecord) {
-        self.trail.push_back(Arc::new(record));
-        if self.trail.len() > limits::TRAIL_MAX {
-            self.trail.pop_front();
         }
     }
 

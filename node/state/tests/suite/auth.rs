@@ -1,7 +1,8 @@
 //! API keys and anonymous access.
 
 use atelier_state::auth::{Anonymous, ApiKey, AuthChange, Caller, Role};
-use atelier_state::command::{ChangeAuth, RaiseFeatures};
+use atelier_state::command::{ChangeAuth, NoteAct, RaiseFeatures};
+use atelier_state::limits::TRAIL_MAX;
 use atelier_state::{Author, Command, Digest, LogIndex, Refusal, Reply, State, features};
 
 fn key(id: u8, name: &str, role: Role) -> ApiKey {
@@ -69,6 +70,29 @@ fn a_write_is_refused_if_its_caller_has_lost_access_before_it_is_applied() {
         assert_eq!(state.apply(index, &Command::OnBehalfOf(caller, Box::new(create))), reply);
         assert_eq!(state.auth().key_named("new").is_some(), reply == Reply::Done);
     }
+}
+
+#[test]
+fn a_key_below_admin_pushes_out_only_the_records_of_its_kind() {
+    let mut state = at_level(26);
+    apply(&mut state, AuthChange::Init(key(1, "admin", Role::Admin)));
+    apply(&mut state, AuthChange::Create(key(2, "shift", Role::Operate)));
+    state.apply(LogIndex(9), &Command::RaiseFeatures(RaiseFeatures { level: 27 }));
+    let note = |state: &mut State, id, count| {
+        let note = NoteAct { act: format!("by {id}"), author: Author::default() };
+        let note = Command::OnBehalfOf(Caller::Key(id), Box::new(Command::NoteAct(note)));
+        // The commands of one entry share an index.
+        (0..count).for_each(|_| assert_eq!(state.apply(LogIndex(10), &note), Reply::Done));
+    };
+    let count = |state: &State, act| state.trail().filter(|it| it.act.contains(act)).count();
+
+    note(&mut state, 1, 1);
+    note(&mut state, 2, 2 * TRAIL_MAX);
+    assert_eq!(["create key shift", "by 1", "by 2"].map(|it| count(&state, it)), [1, 1, TRAIL_MAX]);
+    assert_eq!(State::from_snapshot(state.to_snapshot()).as_ref(), Ok(&state));
+
+    note(&mut state, 1, TRAIL_MAX);
+    assert_eq!(["create", "by 1", "by 2"].map(|it| count(&state, it)), [0, TRAIL_MAX, TRAIL_MAX]);
 }
 
 #[test]
