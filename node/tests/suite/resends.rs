@@ -60,7 +60,8 @@ async fn start(proxy: &str, cluster: &Cluster, directory: &Path) -> (Daemon, Soc
     let text = String::from_utf8(output.stdout).unwrap();
     let text = text.replace(" 20s", " 2s").replace(" 610s", " 3s");
     let config = directory.join("config");
-    std::fs::write(&config, text.replace("/tmp/", &format!("{}/", directory.display()))).unwrap();
+    std::fs::write(&config, text.replace("/var/lib/", &format!("{}/", directory.display())))
+        .unwrap();
     let flags: &[&str] = if proxy == "nginx" { &["-e", "stderr", "-c"] } else { &["-db", "-f"] };
     let mut command = Command::new(Path::new("/usr/sbin").join(proxy));
     let daemon = Daemon::spawn(command.args(flags).arg(config));

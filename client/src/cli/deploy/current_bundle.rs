@@ -36,7 +36,7 @@ struct Cluster {
     moved: Vec<String>,
     /// The keys on which all nodes must agree, with their values in TOML syntax.
     shared_config: BTreeMap<String, String>,
-    /// All keys of `[storage]` and `[backup]`; one that is not set is empty.
+    /// All keys of `[storage]` and `[backup]`, and those for browsers; one that is not set is empty.
     storage_config: BTreeMap<String, String>,
 }
 

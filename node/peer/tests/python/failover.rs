@@ -97,7 +97,7 @@ fn nginx(directory: &Path, http: &[u16], front: u16) -> Option<Nginx> {
     for (port, own) in [7860, 7870, 7880].iter().zip(http).chain([(&7800, &front)]) {
         text = text.replace(&format!("127.0.0.1:{port}"), &format!("127.0.0.1:{own}"));
     }
-    text = text.replace("/tmp/", &format!("{}/", directory.display()));
+    text = text.replace("/var/lib/", &format!("{}/", directory.display()));
     let conf = directory.join("nginx.conf");
     std::fs::write(&conf, text).unwrap();
     let mut command = Command::new(nginx);

@@ -86,7 +86,7 @@ impl Nginx {
         let directory = tempfile::tempdir().expect("a directory");
         fs::set_permissions(&directory, Permissions::from_mode(0o755)).expect("it is ours");
         let own = directory.path().join("nginx").display().to_string();
-        cluster.write("nginx.conf", config.replace("/tmp/atelier-nginx", &own));
+        cluster.write("nginx.conf", config.replace("/var/lib/atelier-nginx", &own));
         let mut nginx = Command::new("/usr/sbin/nginx");
         nginx.arg("-c").arg(cluster.path("nginx.conf")).stdin(Stdio::null()).stdout(Stdio::null());
         nginx.stderr(File::create(cluster.path("nginx.log")).expect("the log opens"));

@@ -241,7 +241,7 @@ impl Rig {
 
     fn nginx(&self) -> Daemon {
         let text = self.atelier(&format!("deploy nginx --listen {NGINX}"));
-        let text = text.replace("/tmp/", &format!("{}/", self.directory.path().display()));
+        let text = text.replace("/var/lib/", &format!("{}/", self.directory.path().display()));
         let mut command = Command::new(Entrance::Nginx.program());
         Daemon::spawn(command.args(["-e", "stderr", "-c"]).arg(self.write("nginx.conf", &text)))
     }

@@ -21,7 +21,7 @@ def restart(*nodes: int) -> None:
 def start_proxy(name: str) -> openai.OpenAI:
     """Starts a proxy, and returns a client of it that never retries."""
     config = Path(DIRECTORY.name, name)
-    config.write_text(SETTINGS[name]["config"].replace("/tmp/atelier-nginx", str(config)))
+    config.write_text(SETTINGS[name]["config"].replace("/var/lib/atelier-nginx", f"{config}-temp"))
     flags = ["-e", "stderr", "-c"] if name == "nginx" else ["-f"]
     process = subprocess.Popen([f"/usr/sbin/{name}", *flags, config], stdout=subprocess.DEVNULL)
     atexit.register(lambda: (process.terminate(), process.wait()))
