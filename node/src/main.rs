@@ -125,6 +125,8 @@ fn worker(arguments: &Worker) -> Result<ExitCode> {
 
 /// Runs a node or a worker until it ends.
 fn serve(mut config: Config, token: Option<WorkerToken>, is_supervised: bool) -> Result<ExitCode> {
+    // Before the log's folder, which may lie in it. Opening the directory reports a failure better.
+    let _ = atelier_files::private::create_folder(&config.data);
     let _directory = claim_directory(&mut config)?;
     let log = logging::start(&config)?;
     allow_open_files();

@@ -6,6 +6,7 @@ pub(crate) mod access;
 mod anonymous;
 pub(crate) mod join;
 pub(crate) mod own_figures;
+mod refusals;
 pub(crate) mod tenancy;
 pub(crate) mod worker_keys;
 
@@ -44,6 +45,7 @@ pub struct Access {
     entropy: Arc<dyn Entropy>,
     examined: Examined,
     metrics: Arc<Metrics>,
+    refusals: std::sync::Mutex<refusals::Refusals>,
 }
 
 impl Access {
@@ -56,6 +58,7 @@ impl Access {
             entropy: common.parts.entropy.clone(),
             examined: common.parts.examined.clone(),
             metrics: common.parts.metrics.clone(),
+            refusals: Default::default(),
         })
     }
 

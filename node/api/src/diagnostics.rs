@@ -33,6 +33,7 @@ use atelier_auth::Authenticator;
 use atelier_cluster::cluster_time::APART_MAX;
 use atelier_engine::model_files::check::{Difference, Look, ModelCheck};
 use atelier_engine::port::{Engine, EngineInfo, EngineState};
+use atelier_files::private;
 use atelier_health::{
     Message, cpu_fallback, failure, node as rules, passed, self_test, text, warning,
 };
@@ -222,8 +223,11 @@ impl Diagnostics {
         let Some(data) = self.examined.data.clone() else { return Vec::new() };
         let (clock, mount) = (Arc::clone(&self.clock), self.mounts.data.clone());
         let check = move || {
-            let both = move |data: &Path| Ok(vec![fsync(data, clock.as_ref()), space(data)]);
-            mount.run(&data, FSYNCS_MAX, both).unwrap_or_else(|_| {
+            let all = move |data: &Path| {
+                let public = private::is_public(data).then(|| public_folder(data));
+                Ok([fsync(data, clock.as_ref()), space(data)].into_iter().chain(public).collect())
+            };
+            mount.run(&data, FSYNCS_MAX, all).unwrap_or_else(|_| {
                 vec![failure(
                     text::check_fsync(),
                     text::path_hangs(data.display()),
@@ -450,6 +454,12 @@ fn space(data: &Path) -> wire::Finding {
         Err(error) => warning(check, text::disk_unreadable(error), text::fix_disk_error()),
         Ok(stat) => rules::disk_space(stat.f_bavail.saturating_mul(stat.f_frsize)),
     }
+}
+
+fn public_folder(path: &Path) -> wire::Finding {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let (found, fix) = (text::folder_public(path.display()), text::fix_folder_mode(path.display()));
+    warning(text::check_access(), found, fix)
 }
 
 fn refused(why: &str) -> wire::Finding {

@@ -219,10 +219,8 @@ impl Inputs {
     ) -> Option<Digest> {
         let settings = self.replica.state().settings().clone();
         let enlarged = move || {
-            // Our own, and an eighth of the picture's size.
-            let preview = image::load_from_memory(&preview)
-                .map_err(|error| Unreadable(errors::image_corrupt(error)))?
-                .into_rgb8();
+            let opaque = |[it]: [image::RgbaImage; 1]| image::DynamicImage::from(it).into_rgb8();
+            let preview = imaging::with_stored_pixels([&preview], opaque)?;
             // A size that was left to the model is not known here.
             let size = if size.0 == 0 || size.1 == 0 { preview.dimensions() } else { size };
             let png = imaging::to_png(&imaging::cover(&preview, size));

@@ -17,6 +17,7 @@
 //! state or the leader's loops decide. Any node handles any request, and queries the leader if needed.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod adapters;
 mod admission;
@@ -35,6 +36,7 @@ pub mod image_parameters;
 pub mod input_images;
 mod inventory;
 mod jobs;
+pub mod json;
 mod legacy;
 pub mod limits;
 mod members;

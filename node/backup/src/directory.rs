@@ -11,7 +11,7 @@ use super::{RestoreError, blocking};
 use atelier_artifacts::DirectoryShelf;
 use atelier_blobs::DirectoryBlobs;
 use atelier_files::atomic::UNFINISHED;
-use atelier_files::group;
+use atelier_files::{group, private};
 use atelier_ports::backups::{Standing, StoredBackup};
 use atelier_ports::blob_store::Shelf;
 use atelier_ports::lineage::{base_of, generation_of};
@@ -125,13 +125,13 @@ fn claim(of_node: &Path, owner: Owner) -> io::Result<()> {
     }
 }
 
-/// Creates a node's folder in a directory that nodes with other user ids may share. Blocks.
+/// Creates a node's folder for its user alone, or for the group that shares the directory. Blocks.
 pub(super) fn create_below(shared: &Path, of_node: &Path) -> io::Result<()> {
     let permissions = shared.metadata()?;
     let folders = Vec::from_iter(of_node.ancestors().take_while(|folder| *folder != shared));
     for folder in folders.into_iter().rev() {
-        group::create_folder(&permissions, folder)
-            .map_err(|error| group::explain(folder, error))?;
+        private::create_folder(folder).map_err(|error| group::explain(folder, error))?;
+        group::share(&permissions, folder);
     }
     Ok(())
 }

@@ -45,6 +45,7 @@ use atelier_artifacts::Artifacts;
 use atelier_artifacts::inventory::Pin;
 use atelier_artifacts::models::{Models, bucket as models};
 use atelier_blobs::DirectoryBlobs;
+use atelier_files::{group, private};
 use atelier_ports::backups::{BackupService, Made, Notices, Standing};
 use atelier_ports::blobs::BlobStore;
 use atelier_ports::mount::Mount;
@@ -384,10 +385,14 @@ impl Backups {
         let (log_index, count) = (state.applied().0, pictures.len());
         let head = Head { cluster: self.cluster.clone(), node, made_ms, pictures };
         let path = place.backup_at(state.applied());
-        let written = path.clone();
+        let (written, shared, own) =
+            (path.clone(), self.directory().to_owned(), self.folder_path());
         let write = move || {
             directory::note_loras(&written, missing_model_files > 0)?;
-            file::write(&written, &head, &state)
+            let bytes = file::write(&written, &head, &state)?;
+            // Another node's user may have to restore it.
+            group::share_all(&shared.metadata()?, &own);
+            Ok(bytes)
         };
         let bytes = blocking(write).await?;
         let file = path.display().to_string();
@@ -454,7 +459,10 @@ impl BackupService for Backups {
 
     fn refresh(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            self.folder().await.map_err(|error| error.to_string())?;
+            let folder = self.folder().await.map_err(|error| error.to_string())?;
+            let public = blocking(move || Ok(Some(folder).filter(|it| private::is_public(it))));
+            let public = public.await.unwrap_or_default();
+            self.notices.send_modify(|notices| notices.public_folder = public);
             self.look_for_other_clusters().await;
             Ok(())
         })

@@ -417,7 +417,7 @@ pub fn check_whole(data: &Path) -> Result<(), RestoreError> {
 /// Keeps other restores out of a directory: one that is only slow must not be resumed.
 fn lock(data: &Path) -> Result<File, RestoreError> {
     let locked = || {
-        fs::create_dir_all(data)?;
+        atelier_files::private::create_folder(data)?;
         let directory = File::open(data)?;
         match directory.try_lock() {
             Err(TryLockError::WouldBlock) => {
@@ -433,7 +433,7 @@ fn lock(data: &Path) -> Result<File, RestoreError> {
 /// Marks a directory as being filled, or as whole, and has that survive a power cut.
 fn mark(data: &Path, is_whole: bool) -> Result<(), RestoreError> {
     let marked = || {
-        fs::create_dir_all(data)?;
+        atelier_files::private::create_folder(data)?;
         let mark = data.join(BEING_FILLED);
         if is_whole {
             fs::remove_file(mark)?

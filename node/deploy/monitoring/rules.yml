@@ -415,6 +415,21 @@ groups:
         labels: {severity: page}
         annotations: *certificate
 
+      - alert: AtelierKeyExpires
+        expr: max by (job, key) (atelier_key_expiry_timestamp_seconds) - time() < 14 * 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The key {{ $labels.key }} expires within two weeks, or has expired'
+          action: 'Give its client a new key, and then run `atelier key revoke` for this one. `atelier key list` shows the date.'
+
+      # One mistyped key is no alert.
+      - alert: AtelierKeysRefused
+        expr: sum by (job) (increase(atelier_refused_keys_total[15m])) > 10
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $value | humanize }} requests with an API key were refused in 15 minutes'
+          action: 'The nodes log "refused an API key" with its id, address and route. A client has an old key, or a key has leaked.'
+
       - alert: AtelierDiskLow
         expr: atelier_disk_free_bytes / atelier_disk_size_bytes < 0.1
         for: 5m

@@ -213,6 +213,22 @@ tests:
           - {labels: '{instance="c", severity="ticket"}', value: 1}
           - {labels: '{instance="c", severity="page"}', value: 1}
 
+  - name: keys that expire in 90 days and in ten, and one mistyped key beside a revoked one in use
+    interval: 1m
+    input_series:
+      - {series: 'atelier_key_expiry_timestamp_seconds{job="atelier", instance="a", key="late"}', values: '7776000x15'}
+      - {series: 'atelier_key_expiry_timestamp_seconds{job="atelier", instance="a", key="soon"}', values: '864000x15'}
+      - {series: 'atelier_key_expiry_timestamp_seconds{job="atelier", instance="b", key="soon"}', values: '864000x15'}
+      - {series: 'atelier_refused_keys_total{job="atelier", instance="a"}', values: '0+2x15'}
+      - {series: 'atelier_refused_keys_total{job="other", instance="c"}', values: '0 1x14'}
+    promql_expr_test:
+      - expr: 'count by (key) (ALERTS{alertname="AtelierKeyExpires", alertstate="firing"})'
+        eval_time: 1m
+        exp_samples: [{labels: '{key="soon"}', value: 1}]
+      - expr: 'count by (job) (ALERTS{alertname="AtelierKeysRefused", alertstate="firing"})'
+        eval_time: 15m
+        exp_samples: [{labels: '{job="atelier"}', value: 1}]
+
   - name: disks, snapshots and graphics cards
     interval: 1m
     input_series:

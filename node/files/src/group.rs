@@ -21,6 +21,21 @@ pub fn create_folder(directory: &Metadata, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// [Shares](share) a folder and everything below it.
+pub fn share_all(directory: &Metadata, path: &Path) {
+    if directory.mode() & GROUP_WRITE == 0 {
+        return;
+    }
+
+    share(directory, path);
+    for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+        match entry.file_type().is_ok_and(|it| it.is_dir()) {
+            true => share_all(directory, &entry.path()),
+            false => share(directory, &entry.path()),
+        }
+    }
+}
+
 /// Gives a file or a folder the group of a directory and that group's permissions, if it may write.
 ///
 /// Errors are ignored: only the owner can do this, and some file systems have no permissions.

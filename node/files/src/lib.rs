@@ -3,6 +3,7 @@
 //! ```text
 //!   atomic:  temporary file ──► sync ──► rename ──► sync of the directory
 //!   group:   a shared directory's group and permissions ──► what is created in it
+//!   private: a new folder ──► only its user can enter it
 //!   text:    UTF-8 or UTF-16, with any line endings ──► String ──► hints, if it does not parse
 //! ```
 //!
@@ -15,4 +16,6 @@ pub mod atomic;
 #[cfg(unix)]
 pub mod group;
 pub mod hints;
+#[cfg(unix)]
+pub mod private;
 pub mod text;

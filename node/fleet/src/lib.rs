@@ -9,6 +9,7 @@
 //! The service trusts nothing that a worker sends. Neither end knows Raft or the public APIs.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod client;
 pub mod service;

@@ -61,6 +61,10 @@ mod tests {
         );
         assert_eq!(limits("(atelier_archive_oldest_age_seconds) >"), [ARCHIVE_WARN_S.to_string()]);
         assert_eq!(limits("(atelier_webhook_oldest_age_seconds) >"), [WEBHOOK_WARN_S.to_string()]);
+        assert_eq!(
+            limits("(atelier_key_expiry_timestamp_seconds) - time() <"),
+            [format!("{KEY_WARN_DAYS} * 86400")]
+        );
         assert_eq!(limits("_temperature_max_celsius) >"), [GPU_WARN_CELSIUS.to_string()]);
         assert_eq!(
             limits("atelier_certificate_expiry_timestamp_seconds - time() <"),

@@ -9,6 +9,7 @@
 //! Each maps its fields to the gateway's request, and reports those that it has no use for.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod comfy;
 mod kserve;

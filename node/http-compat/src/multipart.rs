@@ -71,6 +71,7 @@ impl Parts {
 
 async fn parts(body: Bytes, boundary: String) -> Result<Parts, Problem> {
     let whole = stream::once(ready(Ok::<_, Infallible>(body)));
+    #[expect(clippy::disallowed_methods, reason = "the parts are counted")]
     let mut multipart = multer::Multipart::new(whole, boundary);
     let (mut texts, mut pictures, mut heard) = (Map::new(), Vec::new(), blake3::Hasher::new());
     let broken =

@@ -1,36 +1,67 @@
-//! Rejects cross-site requests and DNS rebinding from browsers.
+//! Keeps web pages from using a node through their visitor's browser.
 //!
-//! Programs are let through. Nobody is asked who he is here, so they need no page's help.
+//! | The page is | It could | What refuses it |
+//! |---|---|---|
+//! | of another origin, or another port | write, or open a WebSocket | the origin is not listed |
+//! | under a name that its owner points at the node (DNS rebinding) | also read | the name is not allowed |
+//!
+//! Programs pass under any name. A page cannot know an API key, but a proxy may add one for it.
 
 use super::HttpState;
 use super::error::Problem;
-use crate::{cors, messages};
-use axum::extract::Request;
+use crate::forwarded::OverTls;
+use crate::headers::text;
+use crate::node_origins::is_proxied;
+use crate::{comfy_path, cors, messages};
+use atelier_auth::{Permission, Rule};
+use axum::extract::{MatchedPath, Request};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
 use std::net::IpAddr;
 
-const FETCH_SITE: &str = "sec-fetch-site";
+#[doc(hidden)]
+pub use crate::legacy::{check_name, check_workflow_origin, is_of_another};
+
+pub(crate) const FETCH_SITE: &str = "sec-fetch-site";
+/// What the generated nginx file adds to the requests on the port of ComfyUI's editor.
+const EDITOR: &str = "x-atelier-editor";
 /// Endings of names for private networks: no site can have one of these (RFC 6761, 6762 and 8375, and ICANN's).
 const PRIVATE: [&str; 4] = [".localhost", ".local", ".home.arpa", ".internal"];
+/// The routes that return a secret. Some browsers let a page send a program's `User-Agent`.
+const SECRETS: [&str; 1] = ["GET /api/v1/webhooks/secret"];
+/// Besides ComfyUI's routes and admin actions, what a key that a proxy has added must not allow.
+const DANGEROUS: [&str; 2] = ["POST /api/v1/workflows", "POST /api/v1/jobs/delete"];
 
-/// Returns whether a page of an origin that is not allowed is trying to change something, or to
-/// open a WebSocket, to which browsers do not apply CORS.
-pub fn is_of_another(request: &Request) -> bool {
-    let headers = request.headers();
-    let text = |name| crate::headers::text(headers, name);
-    let is_elsewhere = match (text(FETCH_SITE), text(header::ORIGIN.as_str())) {
-        (Some(site), _) => site == "cross-site",
-        // Over plain HTTP browsers say that to their own machine alone. Without the port, which a proxy may change.
-        (None, Some(origin)) => {
-            let host = text(header::HOST.as_str()).or(request.uri().host()).unwrap_or_default();
-            name_of(origin.split_once("://").map_or(origin, |(_, place)| place)) != name_of(host)
-        }
-        (None, None) => false,
-    };
-    let is_allowed = request.extensions().get::<cors::Allowed>().is_some();
-    let is_socket = text("upgrade").is_some_and(|it| it.eq_ignore_ascii_case("websocket"));
-    (is_socket || !request.method().is_safe()) && is_elsewhere && !is_allowed
+/// Returns the refusal of a request that a foreign page may have sent. `has_key` says whether it
+/// has a key or a signature, which the caller must still verify.
+pub fn refuse_page(
+    http: &HttpState,
+    request: &Request,
+    rule: Rule,
+    has_key: bool,
+) -> Option<Response> {
+    let (headers, path) = (request.headers(), request.uri().path());
+    if request.extensions().get::<cors::Allowed>().is_some() {
+        return None;
+    }
+
+    // The proxy asks with a GET before it passes a request on to ComfyUI.
+    let asks_for_editor = headers.contains_key(EDITOR) && headers.contains_key("origin");
+    if (is_write(request) || asks_for_editor) && is_from_elsewhere(headers) {
+        return Some(rejection().at(path));
+    }
+
+    if !needs_allowed_name(request, rule, has_key) {
+        return None;
+    }
+    let host = hosts(headers).map(name_of).find(|host| !is_known(http, host))?;
+    let is_navigation = text(headers, "accept").is_some_and(|it| it.starts_with("text/html"));
+    let refusal = unknown_host(host);
+    Some(match is_navigation {
+        true => (StatusCode::FORBIDDEN, refusal.message.to_string()).into_response(),
+        false => refusal.at(path),
+    })
 }
 
 /// Returns the error for an origin that is not allowed.
@@ -38,52 +69,93 @@ pub fn rejection() -> Problem {
     Problem::new(StatusCode::FORBIDDEN, "cross_site", messages::cross_site())
 }
 
-/// Lets a browser act for an operator where its page has a name that only this cluster can have.
-///
-/// Whoever owns a name can have it lead to any address, a peer's too, once his page is open (DNS rebinding). To the
-/// browser that page is then one of the peer's own. With TLS it is not: the peer has no certificate for the name.
-///
-/// # Errors
-/// 403 with the setting that makes a name known.
-pub fn check_name(http: &HttpState, headers: &HeaderMap) -> Result<(), Problem> {
-    let is_browser = headers.contains_key(header::ORIGIN) || headers.contains_key(FETCH_SITE);
-    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let host = name_of(host);
-    if !is_browser || http.gateway.has_tls() || is_known(http, &host) {
-        return Ok(());
-    }
-    let text = messages::unknown_host(host);
-    Err(Problem::new(StatusCode::FORBIDDEN, "unknown_host", text))
+pub(crate) fn unknown_host(host: String) -> Problem {
+    Problem::new(StatusCode::FORBIDDEN, "unknown_host", messages::unknown_host(host))
 }
 
-/// Lets a page submit a workflow only from the node's own origin, or from an allowed one.
-///
-/// A workflow can run code on its server. A key is no exception, because a proxy may have added it.
-///
-/// # Errors
-/// 403 for another port or subdomain of the same site, and as [`check_name`].
-pub fn check_workflow_origin(http: &HttpState, request: &Request) -> Result<(), Problem> {
-    if request.extensions().get::<cors::Allowed>().is_some() {
-        return Ok(());
-    }
-    if request.headers().get(FETCH_SITE).is_some_and(|site| site == "same-site") {
-        return Err(rejection());
-    }
-    check_name(http, request.headers())
+/// A WebSocket counts, because browsers do not apply CORS to it.
+pub(crate) fn is_write(request: &Request) -> bool {
+    !request.method().is_safe() || is_socket(request.headers())
 }
 
-fn is_known(http: &HttpState, host: &str) -> bool {
+fn is_socket(headers: &HeaderMap) -> bool {
+    text(headers, "upgrade").is_some_and(|it| it.eq_ignore_ascii_case("websocket"))
+}
+
+/// Over plain HTTP, only `User-Agent` shows a browser's read. WebSocket libraries send `Origin` too.
+fn is_browser(headers: &HeaderMap) -> bool {
+    let agent = text(headers, "user-agent").unwrap_or_default();
+    ["AppleWebKit/", "Gecko/"].iter().any(|engine| agent.contains(engine))
+        || headers.contains_key(FETCH_SITE)
+        || (headers.contains_key("origin") && !is_socket(headers))
+}
+
+pub(crate) fn is_from_elsewhere(headers: &HeaderMap) -> bool {
+    // Browsers send it only over HTTPS and to their own machine.
+    if let Some(site) = text(headers, FETCH_SITE) {
+        return matches!(site, "cross-site" | "same-site");
+    }
+
+    let Some(origin) = text(headers, "origin") else { return false };
+    let (scheme, place) = origin.split_once("://").unwrap_or(("", origin));
+    let default_port = if scheme == "https" { 443 } else { 80 };
+    let port_of = |place: &str| {
+        place.parse::<Authority>().ok().and_then(|it| it.port_u16()).unwrap_or(default_port)
+    };
+    let ignores_port = !is_browser(headers);
+    !hosts(headers).any(|host| {
+        name_of(host) == name_of(place) && (ignores_port || port_of(host) == port_of(place))
+    })
+}
+
+fn needs_allowed_name(request: &Request, rule: Rule, has_key: bool) -> bool {
+    let headers = request.headers();
+    if headers.contains_key(EDITOR) {
+        return true;
+    }
+
+    let is_probe = rule.ignores_keys() && rule.route != "GET /";
+    if is_probe || has_verified_name(request) {
+        return false;
+    }
+    if !has_key {
+        return is_browser(headers) || SECRETS.contains(&rule.route);
+    }
+
+    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
+    let is_dangerous = comfy_path::route_of(route).is_some()
+        || DANGEROUS.contains(&rule.route)
+        || (rule.permission >= Permission::Operate && is_write(request));
+    is_dangerous && is_browser(headers)
+}
+
+/// Whether the browser has checked the name against this node's certificate. A proxy may use TLS
+/// although the browser does not.
+fn has_verified_name(request: &Request) -> bool {
+    let headers = request.headers();
+    let uses_https = headers.contains_key(FETCH_SITE)
+        || text(headers, "origin").is_some_and(|it| it.starts_with("https://"));
+    request.extensions().get::<OverTls>().is_some() && !is_proxied(headers) && uses_https
+}
+
+/// Lists the `host:port` that the client may have used. A page can add to them, but not remove its own.
+fn hosts(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let lines = ["host", "x-forwarded-host"].into_iter().flat_map(|name| headers.get_all(name));
+    lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(',')).map(str::trim)
+}
+
+pub(crate) fn is_known(http: &HttpState, host: &str) -> bool {
     let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     let is_private = !host.contains('.') || PRIVATE.iter().any(|ending| host.ends_with(ending));
-    let members = http.gateway.replica.raft_status().addresses;
+    let is_member = |address: &String| name_of(address.trim_start_matches("http://")) == host;
     is_address
         || is_private
         || http.gateway.lists_host(host)
-        || members.values().any(|address| name_of(address.trim_start_matches("http://")) == host)
+        || http.gateway.replica.raft_status().addresses.values().any(is_member)
 }
 
 /// The name in `host:port`, in lower case.
-fn name_of(place: &str) -> String {
+pub(crate) fn name_of(place: &str) -> String {
     let authority = place.parse::<Authority>();
     authority.as_ref().map_or(place, Authority::host).to_ascii_lowercase()
 }

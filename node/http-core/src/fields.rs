@@ -5,15 +5,13 @@
 
 use super::error::{Fault, Problem};
 use super::request::SMALL_BYTES;
+use atelier_api::json::{self, VALUES_MAX};
 use atelier_api::messages::{describe_fault, excerpt};
 use atelier_engine::text_to_image::{self, ParametersError};
 use atelier_state::limits::{NAME_BYTES_MAX, PRIORITY_MAX};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
-
-/// Values that a body may have; one with more is refused. A value of a few bytes may take a hundred times as many in memory.
-const VALUES_MAX: usize = 10_000;
 
 /// The fields of one request.
 pub struct Fields {
@@ -38,11 +36,11 @@ impl Fields {
         if body.iter().all(u8::is_ascii_whitespace) {
             return Ok(Fields::of(Map::new()));
         }
-        if has_too_many(body) {
+        if json::has_too_many(body) {
             let message = format!("body: more than {VALUES_MAX} values; leave out unused fields");
             return fault(message, "too_long");
         }
-        match serde_json::from_slice(body) {
+        match json::parse(body) {
             Ok(Value::Object(fields)) => Ok(Fields::of(fields)),
             Ok(other) => {
                 let (got, hint) = (kind_of(&other), "send fields in braces, {\"prompt\": …}");
@@ -281,24 +279,6 @@ pub(crate) fn is_empty(value: &Value) -> bool {
         Value::Object(fields) => fields.is_empty(),
         Value::Bool(_) | Value::Number(_) => false,
     }
-}
-
-/// Whether JSON has more values than a body may have: each but the first follows a bracket or a comma.
-pub(crate) fn has_too_many(json: &[u8]) -> bool {
-    let (mut values, mut in_text, mut is_escaped) = (1, false, false);
-    for byte in json {
-        match byte {
-            _ if is_escaped => is_escaped = false,
-            b'\\' => is_escaped = in_text,
-            b'"' => in_text = !in_text,
-            b'[' | b'{' | b',' if !in_text => values += 1,
-            _ => {}
-        }
-        if values > VALUES_MAX {
-            return true;
-        }
-    }
-    false
 }
 
 /// About as many bytes as a value takes.

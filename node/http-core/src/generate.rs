@@ -137,9 +137,8 @@ pub fn loras(fields: &mut Fields, name: &str) -> Vec<wire::Lora> {
     let loras = match fields.value(name) {
         None => return Vec::new(),
         Some(none) if crate::fields::is_empty(none) || none == false => return Vec::new(),
-        Some(Value::String(text)) if crate::fields::has_too_many(text.as_bytes()) => None,
         Some(Value::String(text)) => {
-            loras_from_json(&serde_json::from_str(text).unwrap_or_default())
+            atelier_api::json::parse(text).ok().and_then(|list| loras_from_json(&list))
         }
         Some(value) => loras_from_json(value),
     };

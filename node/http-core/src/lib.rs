@@ -7,6 +7,7 @@
 //! It translates and limits requests. It decides nothing about them, and never reads the state.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 // Its items are public only for the two crates above it; `atelier-http` exports the stable ones.
 #![allow(missing_docs)]
 
@@ -24,6 +25,7 @@ pub mod headers;
 pub mod job;
 pub mod job_fields;
 pub mod large_request;
+mod legacy;
 pub mod links;
 pub mod messages;
 pub mod node_origins;

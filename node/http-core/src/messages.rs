@@ -96,7 +96,7 @@ atelier_api::message_catalog! {
         "cross-site requests from browsers are rejected; to allow this page, add its origin to \
          listen.cors_origins in the configuration of each node";
     pub unknown_host(host) =
-        "the web UI was opened with the host name {host}, which is not trusted because of DNS \
+        "this node was reached under the host name {host}, which is not trusted because of DNS \
          rebinding; add it to listen.hosts in the configuration of each node, or use a node's IP \
          address";
 

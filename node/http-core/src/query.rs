@@ -37,6 +37,7 @@ impl Query {
     /// # Errors
     /// For what is not encoded as forms are.
     pub fn of(uri: &Uri) -> Result<Query, Problem> {
+        #[expect(clippy::disallowed_methods, reason = "the head of a request is short")]
         let read = serde_urlencoded::from_str(uri.query().unwrap_or_default());
         read.map(Query).map_err(|error| {
             let message = format!("query: expected name=value pairs, got {error}");

@@ -17,6 +17,8 @@ use axum::body::{Body, HttpBody};
 use axum::extract::{ConnectInfo, FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap, StatusCode};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use std::convert::Infallible;
@@ -40,6 +42,8 @@ const BY_PROXY: &str = "request:";
 pub const UNIQUE_ID: &str = "x-atelier-request-id";
 /// Digits of a caller's name: enough that two callers do not meet.
 const CALLER_DIGITS: usize = 16;
+/// What remains of a missing credential: its scheme, or a language's word for no value.
+const MISSING: [&str; 7] = ["", "basic", "bearer", "none", "null", "undefined", "empty"];
 
 /// A request without its body.
 pub struct HttpRequest {
@@ -216,8 +220,7 @@ impl HttpRequest {
             let (field, kind) = (String::new(), "value_error");
             return Err(Problem::invalid(vec![Fault { field, message: message.to_owned(), kind }]));
         }
-        let shown = self.header("authorization").is_some_and(|shown| !shown.trim().is_empty());
-        Ok(Some(match shown {
+        Ok(Some(match authorization(&self.headers).is_some() {
             true => format!("{}:{}", self.caller, digits(key.as_bytes())),
             false => key.to_owned(),
         }))
@@ -361,14 +364,24 @@ pub fn client_name(headers: &HeaderMap, extensions: &Extensions, client: Option<
 
 /// Identifies an anonymous client by its `Authorization` header, or else by its address.
 pub fn caller_of(headers: &HeaderMap, client: Option<IpAddr>) -> String {
-    // Some clients send an empty header, which is not a key.
-    let key = headers::text(headers, "authorization").map(str::trim).filter(|key| !key.is_empty());
-    let who = match (key, client) {
+    let who = match (authorization(headers), client) {
         (Some(key), _) => format!("key {key}"),
         (None, Some(client)) => format!("at {client}"),
         (None, None) => "somebody".to_owned(),
     };
     digits(who.as_bytes())
+}
+
+/// Returns the `Authorization` header, unless it has only what clients send for a missing credential.
+fn authorization(headers: &HeaderMap) -> Option<&str> {
+    let header = headers::text(headers, "authorization")?.trim();
+    let (scheme, credential) = header.split_once(' ').unwrap_or(("", header));
+    let pair = STANDARD.decode(credential.trim()).ok().and_then(|it| String::from_utf8(it).ok());
+    let pair = pair.filter(|_| scheme.eq_ignore_ascii_case("basic"));
+
+    let is_missing = |part: &str| MISSING.iter().any(|it| it.eq_ignore_ascii_case(part.trim()));
+    let is_placeholder = pair.as_deref().unwrap_or(credential).split(':').all(is_missing);
+    (!is_placeholder).then_some(header)
 }
 
 /// A short name of some bytes.
@@ -405,7 +418,11 @@ mod tests {
             caller_of(&headers(pairs), Some([10, 0, 0, 1].into()))
         };
         let direct = of(&[]);
-        assert_eq!(of(&[("authorization", "")]), direct, "an empty key is none");
+        for placeholder in ["", "Basic ", "Bearer", "Basic Og==", "Bearer undefined", "Bearer None"]
+        {
+            assert_eq!(of(&[("authorization", placeholder)]), direct, "{placeholder}");
+        }
+        assert_ne!(of(&[("authorization", "Basic YWRhOg==")]), direct);
         assert_ne!(of(&[("authorization", "Bearer a")]), direct);
         assert_ne!(of(&[("authorization", "Bearer a")]), of(&[("authorization", "Bearer b")]));
         assert_ne!(caller_of(&headers(&[]), Some([10, 0, 0, 7].into())), direct);

@@ -1,4 +1,5 @@
 //! The layers that authenticate and authorize HTTP requests and RPCs before their body is read.
+//! They also refuse foreign web pages, and log refused keys.
 //!
 //! They put the caller's [`Identity`] into the request's extensions, and end the request or its
 //! response stream when that identity loses access.
@@ -7,22 +8,22 @@ use crate::error::Problem;
 use crate::forwarded::Forwarded;
 use crate::headers::{check_text, text};
 use crate::request_budget::remote_address;
-use crate::{HttpState, web_ui, wrong_method};
+use crate::{HttpState, csrf, web_ui, wrong_method};
 use atelier_api::denied;
 use atelier_auth::{Attempt, Credential, Denial, Identity, Permission, Rule, Signature};
 use atelier_proto::credentials::NODE_CREDENTIAL;
 use axum::body::{Body, HttpBody};
 use axum::extract::{ConnectInfo, MatchedPath, Request, State};
-use axum::http::{HeaderMap, Uri, header};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body::Frame;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use tonic::Status;
+use tonic::{Code, Status};
 
 #[derive(Clone, Copy)]
 enum Protocol {
@@ -50,11 +51,18 @@ pub(super) async fn authorize_http(
     if let (Credential::None, Some(signature)) = (attempt.credential, signature) {
         attempt.credential = Credential::Signed(signature);
     }
+    let has_key = attempt.credential != Credential::None;
+    if let Some(refusal) = csrf::refuse_page(&http, &request, rule, has_key) {
+        return refusal;
+    }
+
+    let sender = (attempt.credential, attempt.address);
     let response = match http.gateway.access.admit(&attempt, None).await {
         Ok(identity) => run_as(&http, identity, rule, Protocol::Http, request, next).await,
         Err(status) => Err(status),
     };
-    response.unwrap_or_else(|status| Problem::from(status).at(uri.path()))
+    let response = response.unwrap_or_else(|status| Problem::from(status).at(uri.path()));
+    note_refusal(&http, sender, rule, response)
 }
 
 /// Admits an RPC of any service. One that has no rule gets UNIMPLEMENTED.
@@ -67,17 +75,42 @@ pub async fn authorize_grpc(
         return Status::unimplemented("").into_http();
     };
     let (headers, connection) = (request.headers(), remote_address(request.extensions()));
+    // A page can send any bytes without a preflight, but not under gRPC's media type.
+    let is_grpc =
+        text(headers, "content-type").is_some_and(|it| it.starts_with("application/grpc"));
+    if headers.contains_key(header::ORIGIN) && !is_grpc {
+        return csrf::rejection().grpc().into_http();
+    }
+
     let client = http.bodies.proxies.client(headers, connection);
     let attempt = Attempt {
         node_credential: text(headers, NODE_CREDENTIAL).unwrap_or_default(),
         address: client.or(connection.map(|address| address.ip())),
         ..attempt_of(rule, headers)
     };
+    let sender = (attempt.credential, attempt.address);
     let response = match http.gateway.access.admit(&attempt, text(headers, "grpc-timeout")).await {
         Ok(identity) => run_as(&http, identity, rule, Protocol::Grpc, request, next).await,
         Err(status) => Err(status),
     };
-    response.unwrap_or_else(Status::into_http)
+    note_refusal(&http, sender, rule, response.unwrap_or_else(Status::into_http))
+}
+
+/// Looks at the response, because some handlers check more than their rule.
+fn note_refusal(
+    http: &HttpState,
+    (credential, address): (Credential, Option<IpAddr>),
+    rule: Rule,
+    response: Response,
+) -> Response {
+    let code = text(response.headers(), "grpc-status").map(|it| Code::from_bytes(it.as_bytes()));
+    let outcome = match (response.status(), code) {
+        (StatusCode::UNAUTHORIZED, _) | (_, Some(Code::Unauthenticated)) => "unauthenticated",
+        (StatusCode::FORBIDDEN, _) | (_, Some(Code::PermissionDenied)) => "denied",
+        _ => return response,
+    };
+    http.gateway.access.note_refusal(credential, address, rule, outcome);
+    response
 }
 
 fn attempt_of(rule: Rule, headers: &HeaderMap) -> Attempt<'_> {

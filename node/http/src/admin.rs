@@ -7,7 +7,7 @@ use super::error::Problem;
 use super::fields::Fields;
 use super::query::Query;
 use super::request::HttpRequest;
-use super::{HttpState, csrf, ok};
+use super::{HttpState, ok};
 use crate::messages;
 use crate::native::responses::admin::{AuditLog, Config, ConfigHistory, Findings};
 use crate::native::responses::cluster::{Leader, Member, Queue};
@@ -124,7 +124,6 @@ pub(super) async fn act(
         let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
         return Err(Problem::new(status, "unsupported_media_type", text));
     }
-    csrf::check_name(http, request.headers())?;
     let (call, fields, _) = HttpRequest::fields(http, request).await?;
     let mut context = call.context();
     // An explicitly empty author is recorded as empty, not as the address.

@@ -6,7 +6,7 @@ use super::admin::{Author, act};
 use super::error::Problem;
 use super::query::Query;
 use super::request::HttpRequest;
-use super::{HttpState, csrf, ok, reply};
+use super::{HttpState, ok, reply};
 use crate::native::responses::admin::{Caller, Key, Keys, NewKey};
 use crate::native::responses::schema_of;
 use crate::routes::{Route, delete, get, post};
@@ -18,7 +18,7 @@ use atelier_http_core::node_origins::{NODES_HEADER, is_proxied};
 use atelier_http_core::request_bodies;
 use atelier_proto::client::v1 as wire;
 use axum::extract::{Path, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use tonic::{Code, Status};
 
@@ -108,10 +108,8 @@ async fn create(State(http): State<HttpState>, request: Request) -> Answer {
 async fn revoke(
     State(http): State<HttpState>,
     Path(name): Path<String>,
-    headers: HeaderMap,
     call: HttpRequest,
 ) -> Answer {
-    csrf::check_name(&http, &headers)?;
     let request = wire::RevokeKeyRequest { name, ..Default::default() };
     Ok(ok(&Key::new(&http.gateway.access.remove_key(&call.context(), request).await?)))
 }

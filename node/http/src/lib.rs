@@ -10,6 +10,7 @@
 //! gRPC, so both behave alike during an election.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod access;
 mod admin;
@@ -193,9 +194,6 @@ async fn bounded(State(http): State<HttpState>, mut request: Request, next: Next
 
 /// Why no handler is asked.
 async fn unfit(request: &mut Request) -> Option<Problem> {
-    if csrf::is_of_another(request) {
-        return Some(csrf::rejection());
-    }
     match request.extract_parts::<RawPathParams>().await {
         Err(RawPathParamsRejection::InvalidUtf8InPathParam(_)) => {
             let got = request.uri().path();

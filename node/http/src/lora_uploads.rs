@@ -7,7 +7,7 @@ use crate::query::Query;
 use crate::request::HttpRequest;
 use crate::routes::{BYTES, Route, post};
 use crate::schema::{at_least, binary, boolean, string};
-use crate::{HttpState, csrf, messages, ok};
+use crate::{HttpState, messages, ok};
 use atelier_api::LoraUpload;
 use axum::body::HttpBody;
 use axum::extract::{Request, State};
@@ -42,7 +42,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn check(State(http): State<HttpState>, query: Query, request: Request) -> Answer {
-    let mut asked = read_upload(&http, &query, &request)?;
+    let mut asked = read_upload(&query, &request)?;
     asked.bytes = query.number("bytes").ok_or_else(|| missing("bytes", "the file's length"))?;
     let (call, head) = HttpRequest::read_without_images(&http, request, HEAD_BYTES_MAX).await?;
     Ok(ok(&LoraEntry::new(
@@ -51,7 +51,7 @@ async fn check(State(http): State<HttpState>, query: Query, request: Request) ->
 }
 
 async fn upload(State(http): State<HttpState>, query: Query, request: Request) -> Answer {
-    let mut asked = read_upload(&http, &query, &request)?;
+    let mut asked = read_upload(&query, &request)?;
     let (call, body) = HttpRequest::split(request);
     let length = body.size_hint().exact().or_else(|| call.header("content-length")?.parse().ok());
     asked.bytes = length.ok_or_else(|| missing("Content-Length", "the file's length"))?;
@@ -62,7 +62,7 @@ async fn upload(State(http): State<HttpState>, query: Query, request: Request) -
 }
 
 /// Reads the query, after the checks that keep another site's page from acting as an admin.
-fn read_upload(http: &HttpState, query: &Query, request: &Request) -> Result<LoraUpload, Problem> {
+fn read_upload(query: &Query, request: &Request) -> Result<LoraUpload, Problem> {
     let text = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
     let unsupported = |code, text| Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, code, text);
     let media_type = text(header::CONTENT_TYPE).unwrap_or("none");
@@ -72,7 +72,6 @@ fn read_upload(http: &HttpState, query: &Query, request: &Request) -> Result<Lor
     if let Some(coding) = text(header::CONTENT_ENCODING).filter(|name| *name != "identity") {
         return Err(unsupported("unsupported_encoding", messages::body_compressed(coding)));
     }
-    csrf::check_name(http, request.headers())?;
     let mut upload = LoraUpload::default();
     upload.name = query.get("name").ok_or_else(|| missing("name", "the LoRA's name"))?.to_owned();
     upload.replace = query.says("replace");

@@ -4,7 +4,7 @@ use super::admin::{Author, act};
 use super::error::Problem;
 use super::query::Query;
 use super::request::HttpRequest;
-use super::{HttpState, csrf, ok};
+use super::{HttpState, ok};
 use crate::native::responses::cluster::{Pool, Pools};
 use crate::native::responses::schema_of;
 use crate::routes::{Route, delete, get, put};
@@ -65,7 +65,6 @@ async fn remove(
     Path(name): Path<String>,
     call: HttpRequest,
 ) -> Answer {
-    csrf::check_name(&http, &call.headers)?;
     let request = wire::RemovePoolRequest { name, author: None };
     Ok(ok(&Pool::new(&http.gateway.pools.delete_pool(&call.context(), request).await?)))
 }

@@ -3,7 +3,7 @@
 use crate::container::{self, Profile};
 use crate::{Error, color, format};
 use image::metadata::Orientation;
-use image::{DynamicImage, ImageDecoder, ImageFormat, ImageReader, Limits};
+use image::{DynamicImage, ImageDecoder, ImageFormat, ImageReader, Limits, RgbaImage};
 use std::io::Cursor;
 use std::sync::{Mutex, PoisonError};
 
@@ -42,6 +42,30 @@ pub fn decode_whole(bytes: &[u8]) -> Result<DynamicImage, Error> {
     decode_keeping(bytes, WHOLE_PIXELS_MAX).map(|decoded| decoded.image)
 }
 
+/// Decodes files at their full size, without orientation and colour profile, and passes them to
+/// `convert`. A process converts large ones one call at a time.
+///
+/// # Errors
+/// As [`decode`], but no side is too short.
+pub fn with_stored_pixels<const N: usize, T>(
+    files: [&[u8]; N],
+    convert: impl FnOnce([RgbaImage; N]) -> T,
+) -> Result<T, Error> {
+    let (mut alone, mut images) = (None, Vec::new());
+    for bytes in files {
+        let format = format::detect(bytes)?;
+        let parts = container::split(bytes, format)?;
+        let decoder = checked_decoder(bytes, &parts, format, 1)?;
+
+        let (width, height) = decoder.dimensions();
+        if width.max(height) > DECODED_SIDE_MAX && alone.is_none() {
+            alone = Some(LARGE_IMAGE.lock().unwrap_or_else(PoisonError::into_inner));
+        }
+        images.push(DynamicImage::from_decoder(decoder).map_err(Error::corrupt)?.into_rgba8());
+    }
+    Ok(convert(images.try_into().expect("each file has an image")))
+}
+
 pub(crate) struct Decoded {
     pub(crate) image: DynamicImage,
     /// The file has an ICC profile that could not be applied.
@@ -58,26 +82,8 @@ pub(crate) fn decode_checked(bytes: &[u8]) -> Result<Decoded, Error> {
 pub(crate) fn decode_keeping(bytes: &[u8], whole_pixels_max: u64) -> Result<Decoded, Error> {
     let format = format::detect(bytes)?;
     let parts = container::split(bytes, format)?;
-    let mut limits = Limits::default();
-    limits.max_alloc = Some(SAMPLE_BYTES_MAX);
-    let mut reader = ImageReader::with_format(Cursor::new(&*parts.pixels), format);
-    reader.limits(limits);
-    let decoder = reader.into_decoder().map_err(Error::corrupt)?;
+    let decoder = checked_decoder(bytes, &parts, format, INPUT_SIDE_MIN)?;
     let (width, height) = decoder.dimensions();
-    if u64::from(width) * u64::from(height) > INPUT_PIXELS_MAX
-        || decoder.total_bytes() > SAMPLE_BYTES_MAX
-    {
-        return Err(Error::TooManyPixels(width, height));
-    }
-    if width.min(height) < INPUT_SIDE_MIN || width.max(height) > INPUT_SIDE_MAX {
-        return Err(Error::SideOutOfRange(width, height));
-    }
-    if parts.is_truncated {
-        return Err(Error::corrupt("unexpected end of file"));
-    }
-    if format == ImageFormat::WebP {
-        container::webp::check_frame(bytes, (width, height))?;
-    }
 
     let divisor = width.max(height).div_ceil(DECODED_SIDE_MAX);
     let _alone = (divisor > 1).then(|| LARGE_IMAGE.lock().unwrap_or_else(PoisonError::into_inner));
@@ -99,6 +105,37 @@ pub(crate) fn decode_keeping(bytes: &[u8], whole_pixels_max: u64) -> Result<Deco
         Profile::Present(icc) => color::to_srgb(&mut image, icc).is_none(),
     };
     Ok(Decoded { image, is_profile_ignored, is_scaled_down: divisor > 1 })
+}
+
+/// Reads a file's header, and refuses what would take too much memory.
+fn checked_decoder<'a>(
+    bytes: &[u8],
+    parts: &'a container::Parts<'_>,
+    format: ImageFormat,
+    side_min: u32,
+) -> Result<impl ImageDecoder + use<'a>, Error> {
+    let mut limits = Limits::default();
+    limits.max_alloc = Some(SAMPLE_BYTES_MAX);
+    let mut reader = ImageReader::with_format(Cursor::new(&*parts.pixels), format);
+    reader.limits(limits);
+    let decoder = reader.into_decoder().map_err(Error::corrupt)?;
+
+    let (width, height) = decoder.dimensions();
+    if u64::from(width) * u64::from(height) > INPUT_PIXELS_MAX
+        || decoder.total_bytes() > SAMPLE_BYTES_MAX
+    {
+        return Err(Error::TooManyPixels(width, height));
+    }
+    if width.min(height) < side_min || width.max(height) > INPUT_SIDE_MAX {
+        return Err(Error::SideOutOfRange(width, height));
+    }
+    if parts.is_truncated {
+        return Err(Error::corrupt("unexpected end of file"));
+    }
+    if format == ImageFormat::WebP {
+        container::webp::check_frame(bytes, (width, height))?;
+    }
+    Ok(decoder)
 }
 
 /// Averages blocks of pixels. Unlike a Lanczos filter, this needs no floating-point copy.

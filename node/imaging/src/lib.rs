@@ -35,6 +35,7 @@ pub mod webui;
 pub use color::{flatten, flatten_map};
 pub use decode::{
     INPUT_PIXELS_MAX, INPUT_SIDE_MAX, INPUT_SIDE_MIN, WHOLE_PIXELS_MAX, decode, decode_whole,
+    with_stored_pixels,
 };
 pub use edges::canny;
 pub use encode::{mask_to_png, to_jpeg, to_png, to_webp};

@@ -12,6 +12,7 @@ mod finished;
 mod fleet;
 mod gpu;
 mod inventory;
+mod keys;
 mod outputs;
 mod pools;
 mod process;
@@ -45,6 +46,7 @@ use std::time::Duration;
 pub struct Metrics {
     submissions: Family<Outcome, Counter>,
     auth_requests: Family<Outcome, Counter>,
+    refused_keys: Counter,
     requests: Durations<Call>,
     answers: Durations<Answer>,
     webhook_attempts: Family<Outcome, Counter>,
@@ -123,6 +125,7 @@ impl Metrics {
         Self {
             submissions: starting_at_zero(Family::default(), &SUBMIT_OUTCOMES),
             auth_requests: Family::default(),
+            refused_keys: Counter::default(),
             requests: Durations::new_with_constructor(seconds),
             answers: Durations::new_with_constructor(seconds),
             webhook_attempts: starting_at_zero(Family::default(), &webhooks::OUTCOMES),
@@ -171,6 +174,11 @@ impl Metrics {
     /// Counts the outcome of an access check.
     pub fn authenticated(&self, outcome: &'static str) {
         self.auth_requests.get_or_create(&Outcome { outcome }).inc();
+    }
+
+    /// Counts a request whose API key was refused.
+    pub fn key_refused(&self) {
+        self.refused_keys.inc();
     }
 
     /// Notes one denoise step.
@@ -233,6 +241,7 @@ impl Metrics {
         served::report(&mut scrape, observed);
         archive::report(&mut scrape, observed);
         usage::report(&mut scrape, observed);
+        keys::report(&mut scrape, observed);
         versions::report(&mut scrape, observed);
         regions::report(&mut scrape, observed);
 
@@ -255,6 +264,11 @@ impl Metrics {
             "auth_requests",
             "Access checks on this node, by outcome: ok, anonymous, unauthenticated, denied or unavailable",
             self.auth_requests.clone(),
+        );
+        scrape.add(
+            "refused_keys",
+            "Requests to this node whose API key was unknown, expired or not permitted",
+            self.refused_keys.clone(),
         );
         scrape.add(
             "submissions",

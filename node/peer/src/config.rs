@@ -44,6 +44,8 @@ const SHARED_KEYS: [&str; 11] = [
     "backup.full_every_s",
     "backup.keep_full",
 ];
+/// What a new node behind the same proxy needs too.
+const BROWSER_KEYS: [&str; 2] = ["listen.hosts", "listen.cors_origins"];
 
 /// Everything that one peer is told from outside. Each field's unit, range and reason to change it
 /// stand in `config/fields/`, from where `atelierd start --print-config` prints them.
@@ -547,7 +549,7 @@ impl Config {
     }
 
     /// Returns all keys of `[storage]` and `[backup]`, none of which is a secret. One that has its
-    /// default is empty.
+    /// default is empty. The names and origins that browsers need are included if they are set.
     pub(crate) fn storage_values(&self) -> BTreeMap<String, String> {
         let default = Config::default();
         let is_of_storage = |key: &str| key.starts_with("storage.") || key.starts_with("backup.");
@@ -560,7 +562,10 @@ impl Config {
             };
             (field.key.to_owned(), if is_set { value } else { String::new() })
         };
-        fields::all().filter(|field| is_of_storage(field.key)).map(entry).collect()
+        let is_carried = |(key, value): &(String, String)| {
+            is_of_storage(key) || (BROWSER_KEYS.contains(&&**key) && !value.is_empty())
+        };
+        fields::all().map(entry).filter(is_carried).collect()
     }
 
     /// Returns a commented TOML file of this configuration, without the cluster token.

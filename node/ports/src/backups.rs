@@ -99,6 +99,8 @@ pub struct Notices {
     pub other_clusters: Vec<StoredBackup>,
     /// Whether the bucket keeps deleted objects as versions that never expire.
     pub keeps_deleted: bool,
+    /// The folder of the backups, if every user of the machine can enter it.
+    pub public_folder: Option<std::path::PathBuf>,
 }
 
 /// A complete backup in a directory or in object storage.

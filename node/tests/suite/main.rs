@@ -56,6 +56,7 @@ mod released;
 mod request_cost;
 mod resends;
 mod resume;
+mod review;
 mod rollout;
 mod self_test;
 mod served;

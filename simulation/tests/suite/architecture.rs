@@ -36,8 +36,8 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("metrics", "artifacts cluster engine net ports prompt proto state", ""),
     (
         "api",
-        "adapters artifacts auth cluster engine health imaging limits metrics net ports prompt \
-         proto state workflow",
+        "adapters artifacts auth cluster engine files health imaging limits metrics net ports \
+         prompt proto state workflow",
         "backup",
     ),
     ("http-core", "api auth engine files imaging metrics ports prompt proto state", ""),
@@ -49,8 +49,8 @@ const EDGES: &[(&str, &str, &str)] = &[
     ),
     (
         "peer",
-        "api artifacts auth backup blobs cluster engine files fleet http metrics net ports proto \
-         raft state storage upstream",
+        "api artifacts auth backup blobs cluster engine files fleet health http metrics net \
+         ports proto raft state storage upstream",
         "adapters codec testing",
     ),
     (

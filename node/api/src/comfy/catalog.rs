@@ -66,6 +66,10 @@ impl Catalog {
         self.union.classes.get(class).cloned()
     }
 
+    pub(crate) fn description(&self, class: &str) -> Option<serde_json::Value> {
+        crate::json::parse_up_to(self.class(class)?, super::union::VALUES_MAX).ok()
+    }
+
     /// Lists the folders of models.
     pub fn folders(&self) -> Vec<&str> {
         self.union.models.0.iter().map(|(folder, _)| &**folder).collect()

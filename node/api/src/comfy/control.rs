@@ -51,7 +51,7 @@ impl Comfy {
             if !catalog.is_complete() {
                 return Ok(Verdict::default());
             }
-            let describe = move |class: &str| serde_json::from_slice(&catalog.class(class)?).ok();
+            let describe = move |class: &str| catalog.description(class);
             self.requests.beside(move || Ok(validate(&request, describe))).await
         };
         let verdict = judge().await?;

@@ -188,9 +188,9 @@ impl Comfy {
 }
 
 fn parse_request(json: &[u8]) -> Option<StoredRequest> {
-    let mut request: Object = serde_json::from_slice(json).ok()?;
+    let mut request = crate::json::object(json).ok()?;
     let graph = request.remove("prompt")?;
-    let extra_data = serde_json::from_str(request.get("extra_data")?.get()).ok()?;
+    let extra_data = crate::json::object(request.get("extra_data")?.get()).ok()?;
     let bytes = graph.get().len() + bytes_of(&extra_data);
     Some(StoredRequest { graph, extra_data, bytes })
 }

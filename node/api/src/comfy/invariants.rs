@@ -26,7 +26,7 @@ pub(crate) fn check(bytes: &[u8]) {
 }
 
 fn object(json: &[u8]) -> Object {
-    serde_json::from_slice(json).expect("it is a JSON object")
+    crate::json::parse_up_to(json, usize::MAX).expect("it is a JSON object")
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 //! The conversions of images that ComfyUI's mask editor asks for.
+//!
+//! Like ComfyUI, they apply neither an orientation nor a colour profile.
 
 use super::Comfy;
 use crate::input_images::Unreadable;
-use crate::messages::errors;
+use atelier_imaging::with_stored_pixels;
 use bytes::Bytes;
 use image::{DynamicImage, ImageFormat, RgbaImage};
 use std::io::Cursor;
@@ -24,15 +26,15 @@ impl Comfy {
     /// # Errors
     /// As [`Requests::rewritten`](crate::services::Requests::rewritten).
     pub async fn image_channel(&self, image: Bytes, channel: Channel) -> Result<Bytes, Status> {
-        let convert = move || {
-            let mut image = decode(&image)?;
+        let convert = move |[mut image]: [RgbaImage; 1]| {
             if channel == Channel::Rgb {
-                return Ok(to_png(&DynamicImage::from(image).into_rgb8().into()));
+                let colors = DynamicImage::from(image).into_rgb8();
+                return to_png(&colors.into());
             }
             image.pixels_mut().for_each(|pixel| pixel.0[..3].fill(0));
-            Ok(to_png(&image.into()))
+            to_png(&image.into())
         };
-        self.requests.rewritten(convert).await
+        self.requests.rewritten(move || Ok(with_stored_pixels([&image], convert)?)).await
     }
 
     /// Returns an image with the transparency of a mask, as a PNG.
@@ -40,8 +42,7 @@ impl Comfy {
     /// # Errors
     /// As [`Comfy::image_channel`]; INVALID_ARGUMENT if their sizes differ.
     pub async fn masked_image(&self, image: Bytes, mask: Bytes) -> Result<Bytes, Status> {
-        let convert = move || {
-            let (mut image, mask) = (decode(&image)?, decode(&mask)?);
+        let convert = |[mut image, mask]: [RgbaImage; 2]| {
             if image.dimensions() != mask.dimensions() {
                 let size = |it: &RgbaImage| format!("{}x{}", it.width(), it.height());
                 let text = crate::messages::comfy::mask_of_other_size(size(&mask), size(&image));
@@ -50,16 +51,8 @@ impl Comfy {
             image.pixels_mut().zip(mask.pixels()).for_each(|(pixel, mask)| pixel[3] = mask[3]);
             Ok(to_png(&image.into()))
         };
-        self.requests.rewritten(convert).await
+        self.requests.rewritten(move || with_stored_pixels([&image, &mask], convert)?).await
     }
-}
-
-/// Applies neither an orientation nor a colour profile, since ComfyUI does not.
-fn decode(image: &[u8]) -> Result<RgbaImage, Unreadable> {
-    // It refuses an image of too many pixels.
-    atelier_imaging::header(image)?;
-    let decoded = image::load_from_memory(image);
-    Ok(decoded.map_err(|error| Unreadable(errors::image_corrupt(error)))?.into_rgba8())
 }
 
 fn to_png(image: &DynamicImage) -> Bytes {

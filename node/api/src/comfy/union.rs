@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Values of one catalog.
-const VALUES_MAX: usize = 2_000_000;
+pub(super) const VALUES_MAX: usize = 2_000_000;
 
 type Json = Box<RawValue>;
 
@@ -49,8 +49,8 @@ impl Merger {
     /// Adds a catalog, or changes nothing.
     pub(super) fn add(&mut self, json: &[u8]) -> Result<(), Unusable> {
         check_size(json, VALUES_MAX)?;
-        let mut catalog: Object = serde_json::from_slice(&without_non_finite(json))?;
-        let mut part = |name| serde_json::from_str(catalog.remove(name).unwrap_or_default().get());
+        let mut catalog = crate::json::object(without_non_finite(json))?;
+        let mut part = |name| crate::json::object(catalog.remove(name).unwrap_or_default().get());
         let classes = unite(self.classes.clone(), part("object_info")?, unite_class);
         let models = unite(self.models.clone(), part("models")?, unite_lists);
         let system_stats = self.system_stats.clone().or(catalog.remove("system_stats"));
@@ -108,7 +108,7 @@ fn unite(
 
 fn unite_class(own: &RawValue, other: &RawValue) -> Option<Json> {
     let sections = |class: &Object| -> Option<Object<Object>> {
-        serde_json::from_str(class.get("input")?.get()).ok()
+        crate::json::parse_up_to(class.get("input")?.get(), VALUES_MAX).ok()
     };
     let (mut class, others) = (object(own)?, sections(&object(other)?)?);
     let others = others.0.iter().flat_map(|(_, inputs)| &inputs.0);
@@ -151,11 +151,11 @@ fn unite_lists(own: &RawValue, other: &RawValue) -> Option<Json> {
 }
 
 fn object(json: &RawValue) -> Option<Object> {
-    serde_json::from_str(json.get()).ok()
+    crate::json::object(json.get()).ok()
 }
 
 fn list(json: &RawValue) -> Option<Vec<Json>> {
-    serde_json::from_str(json.get()).ok()
+    crate::json::parse_up_to(json.get(), VALUES_MAX).ok()
 }
 
 #[cfg(test)]

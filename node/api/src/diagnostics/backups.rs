@@ -21,7 +21,10 @@ impl Diagnostics {
                 text::fix_backup_directory(),
                 self.clock.wall_ms(),
             );
-            Some([vec![newest], notices(&place, backups.notices())].concat())
+            let public = backups.notices().public_folder.as_deref().map(super::public_folder);
+            Some(
+                [vec![newest], notices(&place, backups.notices()), Vec::from_iter(public)].concat(),
+            )
         };
         let in_bucket = async {
             let backups = self.bucket_backups.as_ref()?;

@@ -52,7 +52,7 @@ mod tests {
             seed in select(SEEDS),
             changes in vec((any::<Index>(), select(VALUES)), 0..5),
         ) {
-            let mut json: Value = serde_json::from_str(seed).expect("JSON");
+            let mut json: Value = crate::json::parse(seed).expect("JSON");
             for (index, value) in changes {
                 let place = index.get(&places(&json, "")).clone();
                 *json.pointer_mut(&place).expect("listed") = value.parse().expect("JSON");

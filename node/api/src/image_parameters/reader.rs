@@ -166,6 +166,7 @@ fn parse(keyword: &str, text: &str) -> Result<Value, Message> {
         return Err(messages::image_json_too_large(keyword, VALUES_MAX, DEPTH_MAX));
     }
     // Python writes NaN into ComfyUI's graphs, which JSON does not allow.
-    let repaired = || serde_json::from_str(&text.replace("[NaN]", "[]").replace(": NaN", ": null"));
-    Ok(serde_json::from_str::<Value>(text).or_else(|_| repaired()).unwrap_or_default())
+    let read = |text: &str| crate::json::parse_up_to::<Value>(text, VALUES_MAX);
+    let repaired = || read(&text.replace("[NaN]", "[]").replace(": NaN", ": null"));
+    Ok(read(text).or_else(|_| repaired()).unwrap_or_default())
 }

@@ -175,7 +175,7 @@ impl Pools {
         let unknown = graph.nodes().iter().filter(|it| catalog.class(&it.class_type).is_none());
         let unknown_nodes = unknown.map(|node| node.id.clone()).collect();
 
-        let describe = move |class: &str| serde_json::from_slice(&catalog.class(class)?).ok();
+        let describe = move |class: &str| catalog.description(class);
         let texts = self.requests.beside(move || Ok(graph.text_inputs(describe))).await?;
         Ok(Declared { texts, unknown_nodes })
     }

@@ -224,8 +224,9 @@ message_catalog! {
     pub key_expires_at(name, time) = "key {name} expires at {time}";
     pub key_expired_at(name, time) = "key {name} expired at {time}";
     pub fix_close_cluster() =
-        "run `atelier key create NAME --role admin`, then with that key `atelier auth anonymous \
-         none`";
+        "unless the nodes have a cluster_token, run `openssl rand -hex 32`, set cluster_token to its \
+         output on every node, and restart them; then run `export ATELIER_API_KEY=$(atelier key \
+         create admin --role admin)`, store that key, and run `atelier auth anonymous none`";
     pub fix_tls() =
         "set `tls.certificate` and `tls.key` on the nodes; see docs/guides/certificates.md";
     pub fix_replace_key(name) = "create a replacement, then run `atelier key revoke {name}`";

@@ -116,6 +116,8 @@ message_catalog! {
         "every write waits for fsync: use a faster disk, or one with less other load";
     pub fix_disk_error() =
         "check whether the disk is full, read-only or failing; see `dmesg`";
+    pub folder_public(path) = "every user of this machine can read the prompts and images in {path}";
+    pub fix_folder_mode(path) = "run `chmod o-rwx` on {path}";
     pub fix_disk_space() =
         "free some space, or move the data directory; a node with a full disk stops participating";
 

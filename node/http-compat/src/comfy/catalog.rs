@@ -8,6 +8,7 @@ use crate::schema::{array, string};
 use crate::{HttpState, messages, ok};
 use atelier_api::beside;
 use atelier_api::comfy::Catalog;
+use atelier_api::json::{parse, parse_up_to};
 use atelier_workflow::json::raw;
 use axum::extract::State;
 use axum::http::header;
@@ -15,6 +16,9 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::sync::Arc;
+
+/// The embeddings of a pool.
+const FILES_MAX: usize = 100_000;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -82,7 +86,7 @@ fn with_uploads(classes: &[u8], names: &[String]) -> Bytes {
 
 async fn embeddings(State(http): State<HttpState>, place: Place, call: HttpRequest) -> Answer {
     let catalog = catalog(&http, &call, &place.pool).await?;
-    let files = catalog.models("embeddings").and_then(|it| serde_json::from_str(it.get()).ok());
+    let files = catalog.models("embeddings").and_then(|it| parse_up_to(it.get(), FILES_MAX).ok());
     let files: Vec<String> = files.unwrap_or_default();
     Ok(ok(&Vec::from_iter(
         files.iter().map(|it| it.rsplit_once('.').map_or(&**it, |(name, _)| name)),
@@ -99,7 +103,7 @@ async fn models(State(http): State<HttpState>, place: Place, call: HttpRequest) 
 /// Clients use it as a probe, so it succeeds for a pool that has yet to get a worker.
 async fn system_stats(State(http): State<HttpState>, place: Place, call: HttpRequest) -> Answer {
     let catalog = catalog(&http, &call, &place.pool).await?;
-    let stats = catalog.system_stats().and_then(|it| serde_json::from_str(it.get()).ok());
+    let stats = catalog.system_stats().and_then(|it| parse(it.get()).ok());
     let mut stats: Value = stats.unwrap_or_else(|| json!({ "system": {}, "devices": [] }));
 
     // Clients read these fields, which a catalog lacks because they change. All memory shows as free.

@@ -111,7 +111,8 @@ async fn upload_image(State(http): State<HttpState>, place: Place, request: Requ
 async fn upload_mask(State(http): State<HttpState>, place: Place, request: Request) -> Answer {
     let (call, mut parts, mask) = read_upload(&http, &place, request).await?;
     let (comfy, context) = (&http.gateway.comfy, call.context());
-    let original = parts.fields.text("original_ref").and_then(|it| serde_json::from_str(&it).ok());
+    let original =
+        parts.fields.text("original_ref").and_then(|it| atelier_api::json::parse(it).ok());
     let original: Value =
         original.ok_or_else(|| invalid("original_ref", "JSON with a filename"))?;
 

@@ -9,13 +9,18 @@ use crate::routes::{Route, get, post};
 use crate::schema::{array, at_least, choice, object, string};
 use crate::{HttpState, messages, ok};
 use atelier_api::comfy::{Chosen, Ended, HistoryPage, Outcome, Prompt};
+use atelier_api::json;
 use atelier_workflow::json::{Object, raw};
 use axum::extract::{Request, State};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 
 const UNFINISHED: [&str; 2] = ["pending", "in_progress"];
 const FINISHED: [&str; 3] = ["completed", "failed", "cancelled"];
+
+/// As many as the manifest of a result may have.
+const OUTPUT_VALUES_MAX: usize = 100_000;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -105,8 +110,7 @@ async fn show(State(http): State<HttpState>, place: Place, call: HttpRequest) ->
         .first()
         .ok_or_else(|| Problem::not_found(messages::comfy_job_not_found(id)))?;
 
-    let mut job: Object =
-        serde_json::from_str(raw(&summary_of_ended(ended)).get()).unwrap_or_default();
+    let mut job = json::object(raw(&summary_of_ended(ended)).get()).unwrap_or_default();
     let mut entry = render::entry(ended);
     job.insert("outputs", entry.remove("outputs").unwrap_or_default());
     job.insert("execution_status", entry.remove("status").unwrap_or_default());
@@ -136,9 +140,9 @@ fn summary(prompt: &Prompt, status: &str) -> Value {
         "create_time": prompt.accepted_ms, "outputs_count": 0,
     });
     let editor = prompt.submitted.as_ref().and_then(|it| it.extra_data().get("extra_pnginfo"));
-    let editor: Value =
-        editor.and_then(|it| serde_json::from_str(it.get()).ok()).unwrap_or_default();
-    if let Some(id) = editor["workflow"]["id"].as_str() {
+    let field = |object: &RawValue, name| json::object(object.get()).ok()?.remove(name);
+    let id = editor.and_then(|editor| field(&field(editor, "workflow")?, "id"));
+    if let Some(id) = id.and_then(|id| json::parse::<String>(id.get()).ok()) {
         job["workflow_id"] = id.into();
     }
     job
@@ -167,7 +171,8 @@ fn summary_of_ended(ended: &Ended) -> Value {
 fn files_in(outputs: &Object) -> Vec<Value> {
     let mut files = Vec::new();
     for (node, output) in &outputs.0 {
-        let lists: Object<Value> = serde_json::from_str(output.get()).unwrap_or_default();
+        let lists: Object<Value> =
+            json::parse_up_to(output.get(), OUTPUT_VALUES_MAX).unwrap_or_default();
         for (name, list) in &lists.0 {
             for file in
                 list.as_array().into_iter().flatten().filter(|it| it["filename"].is_string())

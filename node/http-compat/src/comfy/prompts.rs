@@ -13,7 +13,6 @@ use crate::schema::{Schema, array, at_least, boolean, integer, object, record, s
 use crate::{HttpState, ok};
 use atelier_api::comfy::{Chosen, HistoryPage};
 use atelier_api::{KeyOrigin, beside};
-use atelier_http_core::csrf;
 use atelier_workflow::REQUEST_BYTES_MAX;
 use atelier_workflow::validation::Verdict;
 use axum::extract::{Request, State};
@@ -68,7 +67,6 @@ fn chosen_schema() -> Schema {
 }
 
 async fn submit(State(http): State<HttpState>, place: Place, request: Request) -> Answer {
-    csrf::check_workflow_origin(&http, &request)?;
     let (call, body) = HttpRequest::read_without_images(&http, request, REQUEST_BYTES_MAX).await?;
     let (context, key) = (call.context(), http.stored_key(&call, "", call.key(&body)?));
     let request = http.gateway.pools.read_workflow(&context, body).await?;

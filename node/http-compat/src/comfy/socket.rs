@@ -133,7 +133,7 @@ impl Session {
             self.http.gateway.comfy.note_ends_delivered(self.unacknowledged.drain(..));
         }
         let Message::Text(text) = message else { return Some(()) };
-        let message: Value = serde_json::from_str(&text).unwrap_or_default();
+        let message: Value = atelier_api::json::parse(text.as_bytes()).unwrap_or_default();
         if message["type"] != "feature_flags" {
             return Some(());
         }

@@ -143,7 +143,7 @@ pub(super) fn response(found: ImageParameters) -> Value {
 
 /// A number where the text is one.
 fn value_of(text: &str) -> Value {
-    serde_json::from_str::<Number>(text).map_or_else(|_| json!(text), Value::Number)
+    atelier_api::json::parse::<Number>(text).map_or_else(|_| json!(text), Value::Number)
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ impl Failure {
         match self {
             Failure::Own(problem) => problem.openai_body(),
             Failure::Rejected(head, body) => {
-                let parsed = serde_json::from_slice::<Value>(body).ok();
+                let parsed = atelier_api::json::parse::<Value>(body).ok();
                 parsed.filter(|parsed| parsed["error"]["message"].is_string()).unwrap_or_else(
                     || {
                         let message = error_message(body);

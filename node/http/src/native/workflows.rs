@@ -11,7 +11,7 @@ use crate::query::Query;
 use crate::request::{HttpRequest, PICTURE_BODY_BYTES_MAX, SMALL_BYTES};
 use crate::routes::{BYTES, Route, get, post};
 use crate::schema::{Schema, any, binary, boolean, string};
-use crate::{HttpState, Open, csrf, reply};
+use crate::{HttpState, Open, reply};
 use atelier_api::messages::{
     workflow_file_not_found, workflow_not_found, workflow_without_outputs,
 };
@@ -19,7 +19,7 @@ use atelier_http_core::body::Body;
 use atelier_http_core::job_fields::Priority;
 use atelier_http_core::request_bodies;
 use atelier_proto::client::v1 as wire;
-use atelier_workflow::json::{Object, raw};
+use atelier_workflow::json::raw;
 use atelier_workflow::{MANIFEST_BYTES_MAX, REQUEST_BYTES_MAX, media};
 use axum::Extension;
 use axum::extract::{Path, Request, State};
@@ -91,7 +91,6 @@ fn json_object() -> Schema {
 }
 
 async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
-    csrf::check_workflow_origin(&http, &request)?;
     let (mut call, body) = HttpRequest::read_without_images(&http, request, BODY_BYTES_MAX).await?;
     let whole = body.clone();
     let (mut fields, workflow) = http.gateway.requests.beside(move || Ok(split(&whole))).await??;
@@ -136,7 +135,7 @@ async fn submit(State(http): State<HttpState>, request: Request) -> Answer {
 /// Takes the workflow out of a body as it was written, and leaves an empty object in its place.
 /// Parsing it as a value would reorder its inputs and round its numbers.
 fn split(body: &[u8]) -> Result<(Fields, Bytes), Problem> {
-    let mut object: Object = serde_json::from_slice(&utf8(body)).map_err(|error| {
+    let mut object = atelier_api::json::object(utf8(body)).map_err(|error| {
         invalid("body", &format!("expected a JSON object with the field workflow, got {error}"))
     })?;
     let mut workflow = Bytes::new();

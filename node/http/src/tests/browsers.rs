@@ -105,3 +105,40 @@ async fn a_conversion_that_the_client_has_decodes_nothing() {
         assert_eq!(response.status, StatusCode::NOT_MODIFIED, "{query}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_a_proxy_may_have_added_allows_no_workflow_under_a_foreign_name() {
+    let door = super::tenants::closed();
+    let page = |request| {
+        let request =
+            with(super::tenants::by(super::tenants::ADA, request), "host", "evil.example");
+        with(request, "user-agent", "Mozilla/5.0 Gecko/20100101 Firefox/140.0")
+    };
+    let read = |path| HttpRequest::get(path).body(Body::empty()).expect("a request");
+
+    assert_eq!(door.send(page(read(JOBS))).await.status, StatusCode::OK);
+    for request in
+        [read("/history"), post("/prompt", &json!({})), post("/api/v1/workflows", &json!({}))]
+    {
+        let reply = door.send(page(request)).await;
+        assert!(reply.json().to_string().contains("listen.hosts"), "{}", reply.json());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn programs_that_resemble_browsers_pass_under_any_name() {
+    let door = door();
+    for (name, value) in [
+        ("user-agent", "Mozilla/5.0 (Windows NT; Windows NT 10.0; en-US) WindowsPowerShell/5.1"),
+        ("user-agent", "Mozilla/5.0"),
+        ("sec-fetch-mode", "cors"),
+    ] {
+        let request = with(post(JOBS, &json!({ "prompt": "a cat" })), "host", "images.example");
+        assert_eq!(door.send(with(request, name, value)).await.status, StatusCode::ACCEPTED);
+    }
+
+    // Python's websocket-client, behind a proxy that drops the port.
+    let socket = HttpRequest::get("/ws").header("upgrade", "websocket").header("host", "a.example");
+    let socket = socket.header("origin", "http://a.example:8188").body(Body::empty());
+    assert_ne!(door.send(socket.expect("a request")).await.status, StatusCode::FORBIDDEN);
+}

@@ -1,5 +1,6 @@
 //! ComfyUI's API, with a pool whose worker the tests play.
 
+mod masks;
 mod names;
 mod sockets;
 

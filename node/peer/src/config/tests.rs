@@ -489,3 +489,14 @@ fn a_variable_from_a_file_with_crlf_line_endings_is_rejected() {
                  with LF line endings (from ATELIER_DATA)";
     check(&with_required(""), &[("ATELIER_DATA", "images\r")], &[], &[fault]);
 }
+
+#[test]
+fn a_new_node_is_told_the_names_for_browsers_only_if_they_are_set() {
+    let mut config = Config::default();
+    config.listen.hosts = vec!["images.example".to_owned()];
+
+    let told = config.storage_values();
+
+    assert_eq!(told["listen.hosts"], "\"images.example\"");
+    assert!(!told.contains_key("listen.cors_origins"));
+}

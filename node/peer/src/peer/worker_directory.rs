@@ -46,7 +46,7 @@ pub fn claim_directory(config: &mut Config) -> Result<Option<File>, StartError> 
 }
 
 fn claim(directory: &Path) -> io::Result<Option<File>> {
-    fs::create_dir_all(directory)?;
+    atelier_files::private::create_folder(directory)?;
     let lock = File::create(directory.join("worker.lock"))?;
     match lock.try_lock() {
         Ok(()) => {}

@@ -20,20 +20,29 @@ const RESPONSE_BYTES_MAX: usize = 128 * 1024;
 const IMAGE: &str = "data:image/png;base64,iVBORw0KGgoAAAANSUhEUgAAAEAAAABACAAAAACPAi4CAAAAG0lEQVR4\
                      2u3BgQAAAADDoPlT3+AEVQEAAAB8AxBAAAG9PLePAAAAAElFTkSuQmCC";
 
-struct Route {
-    address: String,
+pub(super) struct Route {
+    pub(super) address: String,
     /// The method and the path.
-    line: String,
+    pub(super) line: String,
     content_type: String,
 }
 
 impl Route {
     /// Returns the status and the body; `None` if the node closed the connection without reading.
     async fn send(&self, body: &[u8]) -> Option<(u16, Vec<u8>)> {
+        self.send_as(&self.address, "", body).await
+    }
+
+    pub(super) async fn send_as(
+        &self,
+        host: &str,
+        headers: &str,
+        body: &[u8],
+    ) -> Option<(u16, Vec<u8>)> {
         let Route { address, line, content_type } = self;
         let boundary = if content_type == MULTIPART { "; boundary=b" } else { "" };
         let head = format!(
-            "{line} HTTP/1.0\r\nHost: {address}\r\nContent-Type: {content_type}{boundary}\r\n\
+            "{line} HTTP/1.0\r\nHost: {host}\r\n{headers}Content-Type: {content_type}{boundary}\r\n\
              Content-Length: {}\r\n\r\n",
             body.len()
         );
@@ -132,7 +141,7 @@ async fn check(subject: &mut Subject, route: &Route, names: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_route_with_a_body_has_a_bounded_cost() {
+async fn every_route_refuses_foreign_pages_and_has_a_bounded_cost() {
     let mut subject = Subject::start().await;
     let document: Value =
         serde_json::from_str(&subject.cluster.get(1, "/openapi.json").await.1).unwrap();
@@ -142,23 +151,29 @@ async fn every_route_with_a_body_has_a_bounded_cost() {
         line,
         content_type: content_type.to_owned(),
     };
+    subject.cluster.cli(&["config", "set", "pools.tenants.pool=*"]);
     let resume = route("POST /api/v1/queue/resume".to_owned(), JSON);
+    let add_pool = route("PUT /api/v1/pools/pool".to_owned(), JSON);
     for (path, operations) in document["paths"].as_object().unwrap() {
         let path = path.replace("{model}", "z-image-turbo").replace("{version}", "1");
         let path = path.replace("{node}", "9").replace(['{', '}'], "");
         for (method, operation) in operations.as_object().unwrap() {
-            if !["post", "put", "patch", "delete"].contains(&method.as_str()) {
+            // One route pauses the queue, and one removes the pool that ComfyUI's routes need.
+            assert_eq!(resume.send(b"{}").await.unwrap().0, 200);
+            assert_eq!(add_pool.send(br#"{"protocol":"comfyui"}"#).await.unwrap().0, 200);
+
+            let line = format!("{} {path}", method.to_uppercase());
+            super::pages::check(&mut subject, &route(line.clone(), JSON)).await;
+            if method == "get" {
                 continue;
             }
             // A route may read a body that it does not describe.
             let undescribed = json!({ JSON: {} });
             let content = operation.pointer("/requestBody/content").unwrap_or(&undescribed);
             for (content_type, body) in content.as_object().unwrap() {
-                let route = route(format!("{} {path}", method.to_uppercase()), content_type);
+                let route = route(line.clone(), content_type);
                 check(&mut subject, &route, &properties(&document, &body["schema"])).await;
             }
-            // One of the routes pauses the queue.
-            assert_eq!(resume.send(b"{}").await.unwrap().0, 200);
         }
     }
     subject.finish(900);

@@ -1,15 +1,20 @@
 //! A request needs at most 20 times its size plus 64 MiB, and no error or log line echoes it.
+//! No foreign web page can send one.
 //!
 //! The requests are generated from the protobuf descriptors and from `/openapi.json`, so a new RPC,
 //! route or field is tested without a change here.
 
 mod grpc;
 mod http;
+mod pages;
 
 use crate::support::{Cluster, Setup, peak_resident_bytes, resident_bytes, risen};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 /// The level from which every field of a job is read.
-const FEATURE_LEVEL: u32 = 17;
+const FEATURE_LEVEL: u32 = 27;
+/// What the manual suggests for a voter. A node that exceeds it aborts.
+const MEMORY_BYTES_MAX: u64 = 2 << 30;
 const LOG_LINE_BYTES_MAX: usize = 8 * 1024;
 
 /// A real node, and the rules that it has broken.
@@ -27,6 +32,9 @@ impl Subject {
         let cluster = Cluster::start(Setup { peers: 1, environment, log, ..Setup::default() });
         cluster.ready(1).await;
         risen(&cluster.client(), FEATURE_LEVEL).await;
+
+        let (pid, cap) = (Pid::from_raw(cluster.pid(1) as i32), Some(MEMORY_BYTES_MAX));
+        prlimit(pid, Resource::Data, Rlimit { current: cap, maximum: cap }).expect("it is a child");
         Subject { cluster, broken: Vec::new(), requests: 0 }
     }
 

@@ -3,7 +3,6 @@
 //! Source: kohya-ss/sd-scripts `set_tag_frequency`, ostris/ai-toolkit `update_training_metadata`,
 //! and SimpleTuner's `trained_words`.
 
-use atelier_prompt::json;
 use serde_json::Value;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -38,7 +37,7 @@ pub(super) fn of_head(head: &[u8]) -> Vec<String> {
 }
 
 fn parsed(text: &[u8]) -> Option<Value> {
-    (json::measure(text).values <= VALUES_MAX).then(|| serde_json::from_slice(text).ok())?
+    crate::json::parse_up_to(text, VALUES_MAX).ok()
 }
 
 /// Splits a JSON array of strings, or a text with separators.

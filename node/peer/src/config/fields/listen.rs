@@ -40,10 +40,9 @@ pub(super) const FIELDS: &[Field] = &[
         hosts,
         |hosts: &Vec<String>| hosts.join(","),
         listen.hosts,
-        "Host names under which the web UI may perform admin actions, such as that of a reverse\n\
-         proxy. Under other names it cannot, to prevent DNS rebinding. IP addresses, names\n\
-         without a dot, private names (.local, .internal) and the members' names are always\n\
-         allowed."
+        "Host names under which browsers may use this node, such as that of a reverse proxy.\n\
+         Other names are refused, to prevent DNS rebinding. IP addresses, names without a dot,\n\
+         private names (.local, .internal) and the members' names are always allowed."
     ),
     list!(
         "listen.cors_origins",

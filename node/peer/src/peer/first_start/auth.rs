@@ -27,8 +27,8 @@ impl FirstStart {
         if !self.leader.log.view_handle().state().auth().is_closed() {
             tracing::warn!(
                 "the API is unauthenticated and this node listens beyond loopback: anyone who \
-                 can connect can read all jobs and administer the cluster; run `atelier key \
-                 create NAME --role admin`, then `atelier auth anonymous none`"
+                 can connect can read all jobs and administer the cluster; {}",
+                atelier_health::text::fix_close_cluster()
             );
         }
     }

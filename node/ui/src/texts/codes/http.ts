@@ -38,7 +38,7 @@ export const http: Record<string, string> = {
   cross_site:
     "不接受来自其他网站的浏览器请求；如需允许此页面，请把它的源（origin）加入每个节点配置的 listen.cors_origins",
   unknown_host:
-    "打开页面所用的域名 {host} 不受信任（可能被用于 DNS 重绑定）；请把它加入每个节点配置的 listen.hosts，或通过节点的 IP 地址打开页面",
+    "访问此节点所用的域名 {host} 不受信任（可能被用于 DNS 重绑定）；请把它加入每个节点配置的 listen.hosts，或通过节点的 IP 地址访问",
 
   // stable-diffusion-webui.
   scripts_ignored: "未使用：除 ControlNet 外不支持脚本",
