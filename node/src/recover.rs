@@ -1,5 +1,6 @@
 //! `atelierd recover`: says what lies in a survivor's directory and what may be lost, and makes it a cluster of its own.
 
+use std::ffi::OsStr;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -61,7 +62,10 @@ fn try_to(arguments: &Recover) -> Result<ExitCode> {
     }
 
     let data = config.data.clone();
-    keeping_owner(&data, Some(&arguments.config), || recover_directory(arguments, config))
+    let is_of_raft = |name: &OsStr| name == "log" || name == "state";
+    keeping_owner(&data, Some(&arguments.config), is_of_raft, || {
+        recover_directory(arguments, config)
+    })
 }
 
 fn recover_directory(arguments: &Recover, mut config: Config) -> Result<ExitCode> {

@@ -2,6 +2,7 @@
 
 mod choice;
 
+use std::ffi::OsStr;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::process::ExitCode;
@@ -76,8 +77,9 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
     let closes = !backup.state.auth().is_configured && config.auth.admin_key.is_some();
     let key = arguments.drop_keys.then(|| replace_keys(&mut backup, closes, &entropy, now_ms));
     let key = key.transpose()?.flatten();
+    let is_written = |name: &OsStr| name != atelier_backup::CACHE_FOLDER && name != "lost+found";
     let Restoration { cluster, contents } =
-        keeping_owner(&config.data, arguments.config.as_deref(), || {
+        keeping_owner(&config.data, arguments.config.as_deref(), is_written, || {
             let restored = runtime.block_on(restore_all(&backup, &config, now_ms, chance));
             restored.map_err(|error| explain(error, &config))
         })?;

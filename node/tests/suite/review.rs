@@ -57,7 +57,9 @@ async fn the_remedy_for_an_exposed_open_cluster_works_as_printed() {
     cluster.start_all();
     let warning = logged(&cluster, "beyond loopback");
     let commands = Vec::from_iter(warning.split('`').skip(1).step_by(2));
-    assert!(text_of(&cluster.run_cli(&["doctor"])).contains(commands[1]));
+    risen(&cluster.client(), SNAPSHOT_FORMAT).await;
+    let report = text_of(&cluster.run_cli(&["doctor"]));
+    assert!(report.contains(commands[1]), "{report}");
 
     cluster.configure(1, &format!("cluster_token = '{}'", must(&cluster, commands[0])), "");
     cluster.terminate(1);

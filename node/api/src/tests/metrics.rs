@@ -10,7 +10,8 @@ use atelier_metrics::metrics::{Answer, Metrics, Observed};
 use atelier_net::tls::Ending;
 use atelier_ports::RaftStatus;
 use atelier_proto::peer::v1::RelayTicket;
-use atelier_state::{LogIndex, NodeId, State};
+use atelier_state::auth::{ApiKey, AuthChange, Role};
+use atelier_state::{ChangeAuth, Command, Digest, LogIndex, NodeId, State};
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -53,6 +54,11 @@ fn rendered_with(metrics: &Metrics, engine: &EngineState) -> String {
     let raft = RaftStatus { node, is_leader, quorum_acked, matched, ..Default::default() };
     let mut state = crate::tests::models::cluster_state();
     crate::tests::regions::make_primary(&mut state);
+    let (name, tenant, hash) = ("shop".to_owned(), "shop".to_owned(), Digest([1; 32]));
+    let key =
+        ApiKey { id: 1, name, role: Role::Generate, tenant, created_ms: 1, expires_ms: 9, hash };
+    let create = ChangeAuth { change: AuthChange::Create(key), author: Default::default() };
+    state.apply(state.applied(), &Command::ChangeAuth(Box::new(create)));
     metrics.engines_are(vec![engine.clone()]);
     metrics.render(&Observed { state: &state, raft: &raft, ready: false, now_ms: 9 })
 }
@@ -126,6 +132,7 @@ const FAMILIES: &[(&str, &str)] = &[
     ("atelier_jobs_remembered", "gauge"),
     ("atelier_jobs_running", "gauge"),
     ("atelier_jobs_too_large", "counter"),
+    ("atelier_key_expiry_timestamp_seconds", "gauge"),
     ("atelier_last_backup_timestamp_seconds", "gauge"),
     ("atelier_last_drill_timestamp_seconds", "gauge"),
     ("atelier_last_failover_seconds", "gauge"),
@@ -152,6 +159,7 @@ const FAMILIES: &[(&str, &str)] = &[
     ("atelier_raft_snapshot_index", "gauge"),
     ("atelier_raft_term", "gauge"),
     ("atelier_ready", "gauge"),
+    ("atelier_refused_keys", "counter"),
     ("atelier_region_active", "gauge"),
     ("atelier_region_relapses", "gauge"),
     ("atelier_request_duration_seconds", "histogram"),

@@ -73,11 +73,11 @@ async fn a_page_of_another_site_draws_and_stops_nothing() {
             let call = with(post(path, &json!({ "prompt": "" })), "host", "192.168.1.5:7860");
             with(call, "origin", origin)
         };
-        for elsewhere in ["http://shop.example", "null"] {
+        for elsewhere in ["http://shop.example", "null", "http://192.168.1.5"] {
             let told = door.send(from(elsewhere)).await;
             assert_eq!(told.status, StatusCode::FORBIDDEN, "{path} from {elsewhere}");
         }
-        let own = door.send(from("http://192.168.1.5")).await;
+        let own = door.send(from("http://192.168.1.5:7860")).await;
         assert_ne!(own.status, StatusCode::FORBIDDEN, "{path}");
     }
 }
