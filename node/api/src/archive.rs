@@ -177,7 +177,7 @@ impl Archive {
     ///
     /// # Errors
     /// UNAVAILABLE if only other nodes can read it, so that a client asks one of those.
-    fn reader(&self) -> Result<Option<&dyn ArchiveService>, Status> {
+    pub(crate) fn reader(&self) -> Result<Option<&dyn ArchiveService>, Status> {
         if self.archiver.is_none() && !self.replica.state().cluster().storage.is_empty() {
             return Err(errors::archive_on_other_nodes().status(Code::Unavailable));
         }
@@ -198,7 +198,7 @@ impl Archive {
         identity: &Identity,
         image: Digest,
     ) -> Result<Option<Bytes>, Status> {
-        let archive = self.reader()?.filter(|_| identity.may(Permission::Generate));
+        let archive = self.archiver.as_ref().filter(|_| identity.may(Permission::Generate));
         let Some(archive) = archive else { return Ok(None) };
         let is_visible = match identity.confined_to() {
             Some(tenant) => archive.has_image(image, tenant),

@@ -126,6 +126,9 @@ impl Results {
             FetchError::NotFound(_) if is_result() => {
                 errors::image_lost(digest).status(Code::NotFound)
             }
+            error @ FetchError::NotFound(_) => {
+                self.archive.reader().err().unwrap_or_else(|| not_fetched(error))
+            }
             error => not_fetched(error),
         })
     }

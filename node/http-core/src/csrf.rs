@@ -16,7 +16,7 @@ use crate::{comfy_path, cors, messages};
 use atelier_auth::{Permission, Rule};
 use axum::extract::{MatchedPath, Request};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use std::net::IpAddr;
 
@@ -46,9 +46,12 @@ pub fn refuse_page(
         return None;
     }
 
-    // The proxy asks with a GET before it passes a request on to ComfyUI.
-    let asks_for_editor = headers.contains_key(EDITOR) && headers.contains_key("origin");
-    if (is_write(request) || asks_for_editor) && is_from_elsewhere(headers) {
+    // Before the proxy passes a request on to ComfyUI, it asks with that URI. Custom nodes act on a
+    // GET too, so another site may only link to the editor itself.
+    let of_comfy = headers.get(EDITOR).filter(|uri| uri.as_bytes().starts_with(b"/"));
+    let is_page = |uri: &HeaderValue| uri == "/" || uri.as_bytes().starts_with(b"/?");
+    let may_act = of_comfy.is_some_and(|uri| !is_page(uri) || headers.contains_key("origin"));
+    if (is_write(request) || may_act) && is_from_elsewhere(headers) {
         return Some(rejection().at(path));
     }
 
@@ -96,8 +99,10 @@ pub(crate) fn is_from_elsewhere(headers: &HeaderMap) -> bool {
         return matches!(site, "cross-site" | "same-site");
     }
 
-    let Some(origin) = text(headers, "origin") else { return false };
+    let referrer = text(headers, "referer").filter(|_| headers.contains_key(EDITOR));
+    let Some(origin) = text(headers, "origin").or(referrer) else { return false };
     let (scheme, place) = origin.split_once("://").unwrap_or(("", origin));
+    let place = place.split_once('/').map_or(place, |(place, _)| place);
     let default_port = if scheme == "https" { 443 } else { 80 };
     let port_of = |place: &str| {
         place.parse::<Authority>().ok().and_then(|it| it.port_u16()).unwrap_or(default_port)

@@ -14,7 +14,7 @@ use atelier_auth::Identity;
 use atelier_ports::traces::Context;
 use atelier_proto::transfer::{SILENCE_MAX, patience};
 use axum::body::{Body, HttpBody};
-use axum::extract::{ConnectInfo, FromRequestParts, Request};
+use axum::extract::{ConnectInfo, FromRequestParts, MatchedPath, Request};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap, StatusCode};
 use base64::Engine as _;
@@ -50,6 +50,8 @@ pub struct HttpRequest {
     pub headers: HeaderMap,
     /// Who calls, as digits of a hash: by the key that it shows, else by its address.
     pub caller: String,
+    /// Whose repeats are the same job. Stored keys contain it, so a placeholder still counts here.
+    repeater: String,
     /// Who the access layer authenticated.
     pub identity: Identity,
     /// The address of the connection's other end.
@@ -80,6 +82,7 @@ impl HttpRequest {
     /// A call that came by another way than HTTP.
     pub fn of(headers: HeaderMap, extensions: &Extensions, open: Open) -> HttpRequest {
         HttpRequest {
+            repeater: repeater_of(&headers, extensions, &open.caller),
             headers,
             caller: open.caller.to_string(),
             identity: extensions.get().cloned().unwrap_or_default(),
@@ -108,7 +111,8 @@ impl HttpRequest {
             }
         };
         let identity = extensions.get().cloned().unwrap_or_default();
-        HttpRequest { headers, caller, identity, address, forwarded, open, taken: None }
+        let repeater = repeater_of(&headers, extensions, &caller);
+        HttpRequest { headers, caller, repeater, identity, address, forwarded, open, taken: None }
     }
 
     /// Builds the context for the gateway's operations.
@@ -220,8 +224,9 @@ impl HttpRequest {
             let (field, kind) = (String::new(), "value_error");
             return Err(Problem::invalid(vec![Fault { field, message: message.to_owned(), kind }]));
         }
-        Ok(Some(match authorization(&self.headers).is_some() {
-            true => format!("{}:{}", self.caller, digits(key.as_bytes())),
+        let shown = self.header("authorization").is_some_and(|shown| !shown.trim().is_empty());
+        Ok(Some(match shown {
+            true => format!("{}:{}", self.repeater, digits(key.as_bytes())),
             false => key.to_owned(),
         }))
     }
@@ -236,7 +241,7 @@ impl HttpRequest {
     /// tries; none without such an id.
     pub fn request_name(&self, body: &[u8]) -> Option<String> {
         let id = self.id(UNIQUE_ID).or_else(|| self.id("x-request-id"))?;
-        Some(digits(&[self.caller.as_bytes(), id, body].join(&0)))
+        Some(digits(&[self.repeater.as_bytes(), id, body].join(&0)))
     }
 
     fn id(&self, header: &str) -> Option<&[u8]> {
@@ -372,6 +377,19 @@ pub fn caller_of(headers: &HeaderMap, client: Option<IpAddr>) -> String {
     digits(who.as_bytes())
 }
 
+/// Returns the caller's name, or what it would be if a placeholder were a credential.
+fn repeater_of(headers: &HeaderMap, extensions: &Extensions, caller: &str) -> String {
+    let route = extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str);
+    let ignores_header = extensions.get().and_then(Identity::key).is_some()
+        || crate::comfy_path::route_of(route).is_some();
+
+    let header = headers::text(headers, "authorization").unwrap_or_default().trim();
+    match ignores_header || header.is_empty() {
+        true => caller.to_owned(),
+        false => digits(format!("key {header}").as_bytes()),
+    }
+}
+
 /// Returns the `Authorization` header, unless it has only what clients send for a missing credential.
 fn authorization(headers: &HeaderMap) -> Option<&str> {
     let header = headers::text(headers, "authorization")?.trim();
@@ -404,6 +422,7 @@ mod tests {
         HttpRequest {
             headers: headers(pairs),
             caller: String::new(),
+            repeater: String::new(),
             identity: Identity::Node,
             address: None,
             forwarded: Forwarded::default(),
@@ -426,6 +445,16 @@ mod tests {
         assert_ne!(of(&[("authorization", "Bearer a")]), direct);
         assert_ne!(of(&[("authorization", "Bearer a")]), of(&[("authorization", "Bearer b")]));
         assert_ne!(caller_of(&headers(&[]), Some([10, 0, 0, 7].into())), direct);
+    }
+
+    #[test]
+    fn a_placeholder_has_the_idempotency_keys_of_earlier_releases() {
+        let sent = headers(&[("authorization", "Bearer none"), ("idempotency-key", "k")]);
+        let key = HttpRequest::of_parts(sent, &Extensions::new()).idempotency_key();
+        assert_eq!(
+            key.ok(),
+            Some(Some(format!("{}:{}", digits(b"key Bearer none"), digits(b"k"))))
+        );
     }
 
     #[test]

@@ -169,6 +169,11 @@ fn no_foreign_page_reaches_either_server_behind_the_editors_port() {
 
     let own = format!("-H 'Origin: http://127.0.0.1:{editor}'");
     assert_eq!(curl(format!("{own} -d x 127.0.0.1:{editor}/settings")), "comfy");
+    let browser = "-A AppleWebKit/1 -e http://127.0.0.1:1/page";
+    for sign in [browser, "-H 'Sec-Fetch-Site: cross-site'"] {
+        assert_eq!(curl(format!("{sign} 127.0.0.1:{editor}/")), "comfy");
+        assert!(curl(format!("{sign} 127.0.0.1:{editor}/reboot")).contains("listen.cors_origins"));
+    }
     for path in ["settings", "api/queue"] {
         let url = format!("127.0.0.1:{editor}/{path}");
         let renamed = curl(format!("-H 'Host: rebound.example' {url}"));

@@ -10,7 +10,7 @@ use super::args::InstallArgs;
 use super::bundle::{Bundle, CONFIG_DIRECTORY, DATA_DIRECTORY};
 use super::ca::CA_CERTIFICATE;
 use super::host::{self, NODE_USER, has_data, write};
-use super::manager::{Managed, NODE, Program, WORKER};
+use super::manager::{Managed, NODE, Program, SHARED_WORKER, WORKER};
 use super::mounts::missing_mount;
 use super::node_config::NodeConfig;
 use super::{admission, worker_user};
@@ -48,7 +48,7 @@ enum Input {
 
 pub(super) async fn run(context: &Context, args: &InstallArgs) -> Result<Exit, Failure> {
     let (input, directory) = (Input::from_stdin().await?, Path::new(CONFIG_DIRECTORY));
-    let service = Service::new(input, args, directory)?;
+    let mut service = Service::new(input, args, directory)?;
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::new(Exit::Failed, "only root can install a service").hint("use sudo"));
     }
@@ -58,13 +58,17 @@ pub(super) async fn run(context: &Context, args: &InstallArgs) -> Result<Exit, F
             .hint("mount it; if its disk is gone for good, remove its line from /etc/fstab, or its mount unit"));
     }
 
+    if service.bundle.is_none() && !args.no_start && keeps_shared_user(directory) {
+        service.program = &SHARED_WORKER;
+    }
+
     let missing = service.missing(directory, &service.data())?;
     let find = || Managed::find(service.program, args.supervisor.as_deref());
     let managed = (!args.no_start).then(find).transpose()?;
 
     let group = host::service_group(service.program.user)?;
     if worker_user::is_shared() {
-        match managed.as_ref().filter(|_| service.bundle.is_none()) {
+        match managed.as_ref().filter(|_| *service.program == WORKER) {
             Some(worker) => worker.separate_worker()?,
             None => note(
                 "warning: this machine's worker still has the user atelier, which can read a \
@@ -79,7 +83,9 @@ pub(super) async fn run(context: &Context, args: &InstallArgs) -> Result<Exit, F
         managed.stop()?;
     }
     service.write_files(directory, &missing, group)?;
-    service.prepare_environment(directory, group)?;
+    if *service.program != SHARED_WORKER {
+        service.prepare_environment(directory, group)?;
+    }
     if service.bundle.is_none() && managed.as_ref().is_some_and(Managed::is_supervisor) {
         // There, the worker itself reads it.
         host::share(&directory.join(TOKEN), group).context("cannot share the token")?;
@@ -93,6 +99,14 @@ pub(super) async fn run(context: &Context, args: &InstallArgs) -> Result<Exit, F
     let Some(bundle) = &service.bundle else { return admission::of_worker(&managed).await };
     let must_join = service.rejoins || (is_current && !args.renew);
     admission::of_node(context, &managed, bundle, must_join).await
+}
+
+/// Whether a worker of release 0.4 would stop working under its own user.
+fn keeps_shared_user(directory: &Path) -> bool {
+    let needed = worker_user::needed_path(&directory.join(ENVIRONMENT));
+    let Some(path) = needed.filter(|_| worker_user::is_shared()) else { return false };
+    note(&format!("the worker needs {path}, which belongs to the user atelier"));
+    true
 }
 
 /// Where a node records its fellow members, so that it notices an empty data directory.

@@ -46,6 +46,10 @@ pub(super) const WORKER: Program = Program {
     log: "/var/log/atelier-worker/supervisor.log",
 };
 
+/// A worker of release 0.4 that needs files of the node's user.
+pub(super) const SHARED_WORKER: Program =
+    Program { user: NODE_USER, log: "/var/log/atelier/worker.log", ..WORKER };
+
 /// A service under its manager.
 pub(super) struct Managed {
     program: &'static Program,

@@ -29,8 +29,23 @@ const VARIABLES: [&str; 15] = [
 
 /// Whether the installed worker has the node's user.
 pub(super) fn is_shared() -> bool {
-    let owner = execute("stat", &["--dereference", "--format=%U", HOME]);
-    Path::new(DROP_IN).exists() || owner.is_ok_and(|owner| owner.trim() == NODE_USER)
+    Path::new(DROP_IN).exists() || is_of_node_user(HOME)
+}
+
+/// Returns a path of the node's user that the worker's variables name. Without it, the worker fails.
+pub(super) fn needed_path(environment: &Path) -> Option<String> {
+    let variables = variables_of(&atelier_files::text::read(environment).ok()?);
+    let values = variables.lines().filter_map(|line| Some(line.split_once('=')?.1));
+    let mut paths =
+        values.map(|value| value.trim_matches(['"', '\''])).filter(|it| it.starts_with('/'));
+    paths
+        .find(|path| !Path::new(path).starts_with(HOME) && is_of_node_user(path))
+        .map(str::to_owned)
+}
+
+fn is_of_node_user(path: &str) -> bool {
+    let owner = execute("stat", &["--dereference", "--format=%U", path]);
+    owner.is_ok_and(|owner| owner.trim() == NODE_USER)
 }
 
 /// Gives a stopped worker's files to its own user.

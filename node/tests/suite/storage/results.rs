@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::{generate, names, open};
 use crate::support::backups::{archived, start_cluster};
+use crate::support::entrance::request;
 use crate::support::models::{json_of, list, small_cat};
 use crate::support::{Cluster, PATIENCE, Setup};
 
@@ -109,6 +110,11 @@ async fn a_node_without_the_clusters_storage_leaves_kept_jobs_to_the_others() {
         let (status, body) = cluster.get(3, &format!("/api/v1/{path}")).await;
         assert!(status == 503 && body.contains("no object storage"), "{path}: {status}: {body}");
     }
+
+    // An expired upload must still be sent again.
+    let job = format!(r#"{{"prompt": "a cat", "image": "{}"}}"#, "7".repeat(64));
+    let submitted = request(cluster.http(3).parse().unwrap(), "/api/v1/jobs", &job).await;
+    assert_eq!(submitted.unwrap().status, 404);
 }
 
 /// Generates a kept and an ordinary result, and checks that a purge deletes only the latter.
