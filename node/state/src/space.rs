@@ -43,7 +43,7 @@ impl Space {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SpaceClaim {
-    /// Reserves it until the lease ends, or is refused.
+    /// Reserves it until the lease ends, or is refused. A repeat checks that the space is still there.
     Reserve(u64),
     /// Only records it, so that the job does not run again before it fits.
     Await(u64),

@@ -10,11 +10,14 @@ use atelier_state::space::SpaceClaim;
 use atelier_state::{ArtifactRef, Command, Refusal, Reply, features};
 use futures_util::future::{BoxFuture, ready};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 /// A smaller result needs no reservation: the nodes leave that much out of their reports.
 const RESERVED_BYTES_MIN: u64 = 4 << 20;
+/// How often a transfer checks that its reserved space is still there.
+const RECHECK: Duration = Duration::from_secs(10);
 
 /// The result of one attempt.
 pub(super) struct PoolDelivery {
@@ -50,8 +53,41 @@ impl PoolDelivery {
         self.reserve(last.iter().map(|file| file.data.len() as u64).sum()).await?;
 
         let early = std::mem::take(&mut *self.early.lock().await);
-        let stored = self.uploads.store_result(self.lease, early, last).await;
+        let stored =
+            self.while_reserved(self.uploads.store_result(self.lease, early, last)).await?;
         stored.map_err(|error| storage_error(&error))
+    }
+
+    /// Waits for a transfer, unless its reserved space has gone: a report may have been old, or
+    /// something else has filled the disk. The stored parts would then block every other result.
+    async fn while_reserved<T>(&self, transfer: impl Future<Output = T>) -> Result<T, WorkError> {
+        let bytes = *self.reserved_bytes.lock().await;
+        if bytes == 0 {
+            return Ok(transfer.await);
+        }
+
+        let until_gone = async {
+            loop {
+                self.clock.sleep(RECHECK).await;
+                if !self.claim(SpaceClaim::Reserve(bytes)).await {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            output = transfer => Ok(output),
+            () = until_gone => Err(self.await_space(bytes).await),
+        }
+    }
+
+    /// Records what the job waits for, and returns the error that defers it.
+    async fn await_space(&self, bytes: u64) -> WorkError {
+        self.claim(SpaceClaim::Await(bytes)).await;
+        WorkError::storage(format!(
+            "no node has space for the result of {} MB; delete finished jobs, or add disk space",
+            bytes.div_ceil(1_000_000)
+        ))
     }
 
     /// Returns whether the log grants a claim. The attempt's end cancels the wait for that.
@@ -88,18 +124,13 @@ impl Delivery for PoolDelivery {
                 *reserved_bytes = bytes;
                 return Ok(());
             }
-
-            self.claim(SpaceClaim::Await(bytes)).await;
-            Err(WorkError::storage(format!(
-                "no node has space for the result of {} MB; delete finished jobs, or add disk space",
-                bytes.div_ceil(1_000_000)
-            )))
+            Err(self.await_space(bytes).await)
         })
     }
 
     fn store(&self, output: Output) -> BoxFuture<'_, Result<(), WorkError>> {
         Box::pin(async move {
-            let stored = self.uploads.store_output(self.lease, output).await;
+            let stored = self.while_reserved(self.uploads.store_output(self.lease, output)).await?;
             let stored = stored.map_err(|error| WorkError::storage(error.to_string()))?;
             self.early.lock().await.push(stored);
             Ok(())

@@ -26,7 +26,12 @@ impl State {
 
         let reserves = matches!(claim, SpaceClaim::Reserve(_));
         let more = claim.bytes().saturating_sub(self.reserved_bytes(id));
-        let fits = more == 0 || self.free_space().fits(&job.submit.tenant, more);
+        // A repeat holds unless the nodes have since reported less than is reserved.
+        let free = self.free_space();
+        let fits = match more {
+            0 => free.space.free_bytes != Some(0),
+            _ => free.fits(&job.submit.tenant, more),
+        };
         if reserves && !fits && !FeatureBug::ReservationUnchecked.is_on() {
             return Err(Refusal::NoSpace);
         }

@@ -114,6 +114,17 @@ fn space_is_reserved_once_and_until_the_lease_ends() {
 }
 
 #[test]
+fn a_repeated_claim_is_refused_once_its_space_has_gone() {
+    let mut rig = with_two_leases();
+    let sixty = SpaceClaim::Reserve(60 * MB);
+    assert_eq!(claim(&mut rig, 1, sixty), Reply::Done);
+
+    (1..=3).for_each(|node| report(&mut rig, node, Some(40 * MB)));
+
+    assert_eq!(claim(&mut rig, 1, sixty), Reply::Refused(Refusal::NoSpace));
+}
+
+#[test]
 fn a_bounded_store_admits_every_tenant_but_no_result_beyond_its_disk() {
     let mut rig = with_two_leases();
     store(&mut rig, 3, "tenant=t1", 900 * MB);

@@ -51,6 +51,41 @@ fn an_oversized_result_waits_alone() {
 }
 
 #[test]
+fn a_result_whose_reserved_space_disappears_frees_its_worker() {
+    with_own_mounts(
+        "pools::space::a_result_whose_reserved_space_disappears_frees_its_worker",
+        || {
+            let Some((mut cluster, [server])) = start([Options::default()]) else { return };
+            let disks = move_to_disks(&mut cluster, &[320, 320]);
+            let _worker = cluster.start_pool_worker("worker", &cluster.add_pool(), &server, &[]);
+            let used = |disk: &Disk| {
+                let found = rustix::fs::statvfs(&disk.place).unwrap();
+                (found.f_blocks - found.f_bfree) * found.f_frsize
+            };
+            let before = used(&disks[0]);
+
+            // Once the first part arrives, the rest loses its space.
+            let video = cluster.submit_workflow(PRIMARY, &graphs::video(150 << 20));
+            let deadline = std::time::Instant::now() + crate::support::PATIENCE;
+            while disks.iter().all(|disk| used(disk) < before + (16 << 20)) {
+                assert!(std::time::Instant::now() < deadline, "no part arrives");
+                std::thread::sleep(std::time::Duration::from_millis(1));
+            }
+            for disk in &disks {
+                let ballast = std::fs::File::create(disk.place.join("ballast")).unwrap();
+                rustix::fs::fallocate(ballast, rustix::fs::FallocateFlags::empty(), 0, 120 << 20)
+                    .unwrap();
+            }
+
+            let waiting =
+                cluster.until_job(PRIMARY, &video, |job| job["waiting_reason"] == "storage");
+            assert!(waiting.to_string().contains("no node has space for the result"), "{waiting}");
+            files(&cluster, PRIMARY, &run(&cluster, &graphs::plain(1)));
+        },
+    );
+}
+
+#[test]
 fn a_full_node_accepts_what_another_can_store() {
     with_own_mounts("pools::space::a_full_node_accepts_what_another_can_store", || {
         let Some((mut cluster, [server])) = start([Options::default()]) else { return };
