@@ -458,8 +458,12 @@ fn space(data: &Path) -> wire::Finding {
 
 fn public_folder(path: &Path) -> wire::Finding {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let (found, fix) = (text::folder_public(path.display()), text::fix_folder_mode(path.display()));
-    warning(text::check_access(), found, fix)
+    let quoted = format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
+    warning(
+        text::check_access(),
+        text::folder_public(path.display()),
+        text::fix_folder_mode(quoted),
+    )
 }
 
 fn refused(why: &str) -> wire::Finding {

@@ -14,6 +14,7 @@ use atelier_files::atomic::UNFINISHED;
 use atelier_files::{group, private};
 use atelier_ports::backups::{Standing, StoredBackup};
 use atelier_ports::blob_store::Shelf;
+use atelier_ports::blobs::{BlobError, BlobFault};
 use atelier_ports::lineage::{base_of, generation_of};
 use atelier_state::{Digest, LogIndex, NodeId};
 use bytes::Bytes;
@@ -320,6 +321,23 @@ pub(super) fn around(backup: &Path, cluster: &str) -> Vec<Found> {
         Some(above) => namesakes(above, cluster),
         None => backup.parent().map(found_in).unwrap_or_default(),
     }
+}
+
+/// Lists the folders of all nodes of the cluster that a node's folder belongs to. Blocks.
+pub(super) fn beside(of_node: &Path) -> Vec<PathBuf> {
+    let of_node = of_node.canonicalize().unwrap_or_default();
+    let Some((above, cluster)) = of_node.parent().zip(lineage_of(&of_node)) else {
+        return Vec::new();
+    };
+    super::mount_check::node_folders(above, &cluster).unwrap_or_default()
+}
+
+/// Returns why this user may not read a folder, which would otherwise look empty. Blocks.
+pub(super) fn denied(folder: &Path) -> Option<BlobError> {
+    let error = fs::read_dir(folder).err().filter(|it| it.kind() == ErrorKind::PermissionDenied)?;
+    let (object, detail) =
+        (folder.display().to_string(), group::explain(folder, error).to_string());
+    Some(BlobError { object, cause: BlobFault::Denied, detail })
 }
 
 /// Returns the folder of a backup's images.

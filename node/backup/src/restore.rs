@@ -2,7 +2,7 @@
 
 use super::bucket::{BucketError, Source};
 use super::directory::{
-    around, choose_in, choose_of_cluster, choose_of_node, pictures_of, related,
+    around, beside, choose_in, choose_of_cluster, choose_of_node, denied, pictures_of, related,
 };
 use super::file::{self, Head};
 use super::owner::{Chosen, Found, Preference, cluster_id_of, latest_lineage, passed_over};
@@ -233,10 +233,16 @@ impl Backup {
     /// # Errors
     /// As [`Backup::read_preferred`].
     pub fn select_in_directory(path: &Path, wish: &Preference) -> Result<Selected, RestoreError> {
+        if let Some(error) = denied(path) {
+            return Err(RestoreError::Bucket(BucketError::Store(error)));
+        }
         if !path.is_dir() {
             return Ok(Selected::Backup(Box::new(Backup::read_preferred(path, wish)?)));
         }
+
         let mut chosen = choose_of_cluster(path, wish)?;
+        let warn = |error| format!("warning: another node may have a newer backup: {error}");
+        chosen.notes.extend(beside(path).iter().filter_map(|other| denied(other)).map(warn));
         if !chosen.choices.is_empty() {
             return Ok(Selected::Undecided(chosen.choices));
         }

@@ -94,7 +94,8 @@ atelier_api::message_catalog! {
         "{method} is not allowed for this path; GET /openapi.json lists the methods";
     pub cross_site() =
         "cross-site requests from browsers are rejected; to allow this page, add its origin to \
-         listen.cors_origins in the configuration of each node";
+         listen.cors_origins in the configuration of each node; if it is this node's own page, make \
+         the proxy pass the header Host with its port";
     pub unknown_host(host) =
         "this node was reached under the host name {host}, which is not trusted because of DNS \
          rebinding; add it to listen.hosts in the configuration of each node, or use a node's IP \

@@ -12,6 +12,7 @@ use crate::{HttpState, csrf, web_ui, wrong_method};
 use atelier_api::denied;
 use atelier_auth::{Attempt, Credential, Denial, Identity, Permission, Rule, Signature};
 use atelier_proto::credentials::NODE_CREDENTIAL;
+use atelier_proto::metadata::WORKER_KEY;
 use axum::body::{Body, HttpBody};
 use axum::extract::{ConnectInfo, MatchedPath, Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
@@ -88,7 +89,8 @@ pub async fn authorize_grpc(
         address: client.or(connection.map(|address| address.ip())),
         ..attempt_of(rule, headers)
     };
-    let sender = (attempt.credential, attempt.address);
+    let of_worker = headers.get(WORKER_KEY).map(|key| Credential::of_header(key.as_bytes()));
+    let sender = (of_worker.unwrap_or(attempt.credential), attempt.address);
     let response = match http.gateway.access.admit(&attempt, text(headers, "grpc-timeout")).await {
         Ok(identity) => run_as(&http, identity, rule, Protocol::Grpc, request, next).await,
         Err(status) => Err(status),

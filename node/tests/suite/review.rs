@@ -2,7 +2,7 @@
 
 use crate::support::entrance::{Daemon, REMEDY};
 use crate::support::models::text_of;
-use crate::support::{Cluster, PATIENCE, Setup, command_line, network, risen};
+use crate::support::{Cluster, PATIENCE, Setup, command_line, network, risen, today};
 use atelier_raft::codec::SNAPSHOT_FORMAT;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -14,27 +14,32 @@ fn single(settings: String) -> Setup {
     Setup { peers: 1, engine: false, settings, log: "info", ..Setup::default() }
 }
 
-/// Runs a script in which `atelier` uses the cluster.
-fn shell(cluster: &Cluster, script: &str) -> Output {
+/// Runs a script in which `atelier` uses a node.
+fn shell(address: &str, script: &str) -> Output {
     let programs = command_line().parent().unwrap().display().to_string();
     let mut shell = Command::new("bash");
     shell.env("PATH", format!("{programs}:/usr/bin:/bin"));
-    shell.env("ATELIER_ENDPOINTS", cluster.address(1)).args(["-ec", script]).output().unwrap()
+    shell.env("ATELIER_ENDPOINTS", address).args(["-ec", script]).output().unwrap()
 }
 
-fn must(cluster: &Cluster, script: &str) -> String {
-    let output = shell(cluster, script);
-    assert!(output.status.success(), "{script}: {}", text_of(&output));
+#[track_caller]
+fn succeeded(output: Output) -> String {
+    assert!(output.status.success(), "{}", text_of(&output));
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-fn logged(cluster: &Cluster, text: &str) -> String {
+#[track_caller]
+fn must(cluster: &Cluster, script: &str) -> String {
+    succeeded(shell(&cluster.address(1), script))
+}
+
+fn wait_for_line(read: impl Fn() -> String, text: &str) -> String {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        if let Some(line) = cluster.log_of(1).lines().find(|line| line.contains(text)) {
+        if let Some(line) = read().lines().find(|line| line.contains(text)) {
             return line.to_owned();
         }
-        assert!(Instant::now() < deadline, "the log lacks {text}");
+        assert!(Instant::now() < deadline, "the log lacks {text}: {}", read());
         std::thread::sleep(Duration::from_millis(100));
     }
 }
@@ -43,30 +48,38 @@ fn mode(path: &Path) -> u32 {
     path.metadata().unwrap().mode() & 0o777
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_remedy_for_an_exposed_open_cluster_works_as_printed() {
+#[test]
+fn the_remedy_for_an_exposed_open_cluster_works_as_printed() {
     match network::enter(Some("review::the_remedy_for_an_exposed_open_cluster_works_as_printed")) {
         Ok(None) => {}
         Ok(Some(success)) => return assert!(success, "see above"),
         Err(why) => return atelier_testing::skip(&why, REMEDY),
     }
-    let mut cluster = Cluster::prepare(single(String::new()));
-    let config = fs::read_to_string(cluster.config(1)).unwrap();
-    let config = config.replace("http = \"127.0.0.1:", "http = \"0.0.0.0:");
-    fs::write(cluster.config(1), config).unwrap();
-    cluster.start_all();
-    let warning = logged(&cluster, "beyond loopback");
-    let commands = Vec::from_iter(warning.split('`').skip(1).step_by(2));
-    risen(&cluster.client(), SNAPSHOT_FORMAT).await;
-    let report = text_of(&cluster.run_cli(&["doctor"]));
-    assert!(report.contains(commands[1]), "{report}");
+    succeeded(Command::new("ip").args(["link", "set", "lo", "up"]).output().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let log = folder.path().join("out");
+    let start = |flags: &str| {
+        let flags = format!("start --no-engine --data data --http 0.0.0.0:7860 {flags}");
+        let mut node = Command::new(today());
+        node.current_dir(&folder).args(flags.split_whitespace());
+        let node = Daemon::spawn(node.stderr(fs::File::create(&log).unwrap()));
+        let read = || fs::read_to_string(&log).unwrap();
+        (node, wait_for_line(read, "beyond loopback"))
+    };
+    let run = |script: &str| succeeded(shell("http://127.0.0.1:7861", script));
 
-    cluster.configure(1, &format!("cluster_token = '{}'", must(&cluster, commands[0])), "");
-    cluster.terminate(1);
-    cluster.start_all();
-    must(&cluster, &commands[1..].join("\n"));
+    let (node, warning) = start("");
+    let steps = Vec::from_iter(warning.split('`').skip(1).step_by(2));
+    let [token, id, create, close] = steps[..] else { panic!("{warning}") };
+    drop(node);
+    let _node = start(&format!("--token {} {id}", run(token)));
+    run(&format!("until atelier doctor | grep -qF '{create}'; do [ $SECONDS -lt 120 ]; done"));
+    run(&format!("{create}\n{close}"));
 
-    assert_eq!(cluster.get(1, "/api/v1/jobs").await.0, 401);
+    assert_eq!(
+        run("curl -s --noproxy '*' -o /dev/null -w '%{http_code}' 127.0.0.1:7860/api/v1/jobs"),
+        "401"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -80,14 +93,21 @@ async fn refused_and_expiring_keys_are_reported_and_only_admins_push_out_admins(
     // A handler refuses the second, and not the access layer.
     for (key, command) in [(&leaked, "key list"), (&shift, "config set queue.jobs_max=5")] {
         for _ in 0..3 {
-            let output = shell(&cluster, &format!("ATELIER_API_KEY={key} atelier {command}"));
+            let output =
+                shell(&cluster.address(1), &format!("ATELIER_API_KEY={key} atelier {command}"));
             assert!(!output.status.success());
         }
-        let line = logged(&cluster, &key[4..20]);
+        let line = wait_for_line(|| cluster.log_of(1), &key[4..20]);
         assert!(line.contains("127.0.0.1") && line.contains("/atelier.client.v1."), "{line}");
         assert_eq!(cluster.log_of(1).matches(&key[4..20]).count(), 1);
         assert!(!cluster.log_of(1).contains(&key[21..]));
     }
+    let token = must(&cluster, "atelier worker token rented; atelier key revoke rented >&2");
+    let (mut worker, folder) = (Command::new(today()), tempfile::tempdir().unwrap());
+    worker.args(["worker", &token, "--no-engine", "--http", "127.0.0.1:0", "--data"]);
+    let _worker = Daemon::spawn(worker.arg(folder.path()));
+    wait_for_line(|| cluster.log_of(1), "/atelier.peer.v1.Workers/");
+
     let metrics = cluster.get(1, "/metrics").await.1;
     assert!(metrics.contains("atelier_key_expiry_timestamp_seconds{key=\"shift\"}"), "{metrics}");
     assert!(metrics.contains("atelier_refused_keys_total ") && !metrics.contains("keys_total 0"));
@@ -126,7 +146,7 @@ fn new_folders_are_private_and_doctor_reports_public_ones() {
     let report = doctor(&cluster);
     for folder in &folders {
         assert_eq!(mode(folder), 0o755);
-        assert!(report.contains(&format!("`chmod o-rwx` on {}", folder.display())), "{report}");
+        assert!(report.contains(&format!("`chmod o-rwx '{}'`", folder.display())), "{report}");
     }
 }
 
@@ -184,4 +204,32 @@ fn no_foreign_page_reaches_either_server_behind_the_editors_port() {
     assert!(
         curl(format!("-H 'Host: a.example' 127.0.0.1:{proxy}/api/v1/jobs")).contains("\"jobs\"")
     );
+}
+
+#[test]
+fn a_restore_names_the_owner_of_a_folder_that_it_may_not_read() {
+    if !rustix::process::geteuid().is_root() {
+        return atelier_testing::skip("only root can become another user", "run as root");
+    }
+    let root = tempfile::tempdir_in("/tmp").unwrap();
+    fs::set_permissions(&root, Permissions::from_mode(0o755)).unwrap();
+    let cluster = Cluster::start(single(format!("[backup]\ndirectory = {:?}\n", root.path())));
+    cluster.cli(&["cluster", "backup"]);
+    let own = fs::read_dir(&root).unwrap().next().unwrap().unwrap().path().display().to_string();
+    let other = own.replace("-node-1", "-node-2");
+    must(&cluster, &format!("cp -r {own} {other}; chown -R 65534 {other}"));
+    let restore = |from: &str| {
+        // The program itself may lie in a private folder.
+        let program = format!("/proc/self/fd/3 3<{}", today().display());
+        let user = "setpriv --reuid 65534 --regid 65534 --clear-groups";
+        let script =
+            format!("cd /; ATELIER_CLUSTER=test {user} {program} restore --dry-run --from {from}");
+        text_of(&shell("", &script))
+    };
+
+    let (denied, warned) = (restore(&own), restore(&other));
+
+    let owner = format!("{own} belongs to user 0");
+    assert!(denied.contains(&owner), "{denied}");
+    assert!(warned.contains("may have a newer backup") && warned.contains(&owner), "{warned}");
 }

@@ -4,6 +4,7 @@
 
 use super::Comfy;
 use crate::input_images::Unreadable;
+use atelier_artifacts::ARTIFACT_BYTES_MAX;
 use atelier_imaging::with_stored_pixels;
 use bytes::Bytes;
 use image::{DynamicImage, ImageFormat, RgbaImage};
@@ -49,7 +50,14 @@ impl Comfy {
                 return Err(Unreadable(text));
             }
             image.pixels_mut().zip(mask.pixels()).for_each(|(pixel, mask)| pixel[3] = mask[3]);
-            Ok(to_png(&image.into()))
+
+            let png = to_png(&image.into());
+            if png.len() > ARTIFACT_BYTES_MAX {
+                return Err(Unreadable(crate::messages::comfy::masked_too_large(
+                    ARTIFACT_BYTES_MAX,
+                )));
+            }
+            Ok(png)
         };
         self.requests.rewritten(move || with_stored_pixels([&image, &mask], convert)?).await
     }

@@ -26,6 +26,8 @@ crate::message_catalog! {
          again. An admin can raise uploads.tenant_mb_max";
     pub(crate) file_only_downloadable(limit) =
         "the file has more than {limit} bytes, so it can only be downloaded; use a smaller one";
+    pub(crate) masked_too_large(limit) =
+        "as a PNG with its mask, the image has more than {limit} bytes; scale the original down";
     pub(crate) mask_of_other_size(mask, image) =
         "the mask has {mask} pixels, and its original {image}; send a mask of the same size";
     pub(crate) socket_follows_too_many(limit) =

@@ -11,7 +11,7 @@ use atelier_net::tls::Ending;
 use atelier_ports::RaftStatus;
 use atelier_proto::peer::v1::RelayTicket;
 use atelier_state::auth::{ApiKey, AuthChange, Role};
-use atelier_state::{ChangeAuth, Command, Digest, LogIndex, NodeId, State};
+use atelier_state::{ChangeAuth, Command, Digest, LogIndex, NodeId, RaiseFeatures, State};
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -58,7 +58,10 @@ fn rendered_with(metrics: &Metrics, engine: &EngineState) -> String {
     let key =
         ApiKey { id: 1, name, role: Role::Generate, tenant, created_ms: 1, expires_ms: 9, hash };
     let create = ChangeAuth { change: AuthChange::Create(key), author: Default::default() };
-    state.apply(state.applied(), &Command::ChangeAuth(Box::new(create)));
+    let raise = RaiseFeatures { level: atelier_state::features::API_KEYS };
+    for command in [Command::RaiseFeatures(raise), Command::ChangeAuth(Box::new(create))] {
+        assert_eq!(state.apply(state.applied(), &command), atelier_state::Reply::Done);
+    }
     metrics.engines_are(vec![engine.clone()]);
     metrics.render(&Observed { state: &state, raft: &raft, ready: false, now_ms: 9 })
 }

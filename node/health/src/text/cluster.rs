@@ -224,9 +224,10 @@ message_catalog! {
     pub key_expires_at(name, time) = "key {name} expires at {time}";
     pub key_expired_at(name, time) = "key {name} expired at {time}";
     pub fix_close_cluster() =
-        "unless the nodes have a cluster_token, run `openssl rand -hex 32`, set cluster_token to its \
-         output on every node, and restart them; then run `export ATELIER_API_KEY=$(atelier key \
-         create admin --role admin)`, store that key, and run `atelier auth anonymous none`";
+        "unless the nodes have a cluster_token, run `openssl rand -hex 32`, and restart every node \
+         with its output as cluster_token (a node without an id then needs `--node 1` too); then run \
+         `export ATELIER_API_KEY=$(atelier key create admin --role admin)`, store that key, give \
+         each client its own, and run `atelier auth anonymous none --yes`";
     pub fix_tls() =
         "set `tls.certificate` and `tls.key` on the nodes; see docs/guides/certificates.md";
     pub fix_replace_key(name) = "create a replacement, then run `atelier key revoke {name}`";

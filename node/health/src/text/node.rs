@@ -117,7 +117,7 @@ message_catalog! {
     pub fix_disk_error() =
         "check whether the disk is full, read-only or failing; see `dmesg`";
     pub folder_public(path) = "every user of this machine can read the prompts and images in {path}";
-    pub fix_folder_mode(path) = "run `chmod o-rwx` on {path}";
+    pub fix_folder_mode(path) = "run `chmod o-rwx {path}`";
     pub fix_disk_space() =
         "free some space, or move the data directory; a node with a full disk stops participating";
 

@@ -30,7 +30,7 @@ def start_proxy(name: str) -> openai.OpenAI:
     until(lambda: responds(client), name)
     if name == "nginx":
         # A request that needs a temporary file now fails.
-        Path(f"{config}-body").rmdir()
+        Path(f"{config}-temp").rmdir()
     return client
 
 

@@ -40,6 +40,23 @@ async fn the_mask_editor_reads_png_jpeg_and_webp() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_masked_image_that_no_upload_could_hold_names_that_cause() {
+    let (door, side) = (studio(), 4_200);
+    let noise = |seed: &str, channels: u32| {
+        let mut bytes = vec![0; (side * side * channels) as usize];
+        blake3::Hasher::new().update(seed.as_bytes()).finalize_xof().fill(&mut bytes);
+        bytes
+    };
+    let photo = RgbImage::from_raw(side, side, noise("photo", 3)).expect("it fits");
+    let mask = image::GrayAlphaImage::from_raw(side, side, noise("mask", 2)).expect("it fits");
+    door.send(upload("/upload/image", "a.png", &encoded(photo, ImageFormat::Png))).await;
+
+    let reply = door.send(mask_of("a.png", &encoded(mask, ImageFormat::Png))).await.json();
+
+    assert!(reply.to_string().contains("scale the original down"), "{reply}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_image_of_too_many_pixels_is_not_decoded() {
     let door = studio();
     let (huge, small) = (crate::png_of_tests(8_000, 8_000), crate::png_of_tests(8, 8));

@@ -174,7 +174,7 @@ export const cluster: Record<string, string> = {
   key_expires_at: "密钥 {name} 将于 {time} 过期",
   key_expired_at: "密钥 {name} 已于 {time} 过期",
   fix_close_cluster:
-    "如果各节点还没有 cluster_token，请运行 `openssl rand -hex 32`，在每个节点上把 cluster_token 设为其输出并重启；然后运行 `export ATELIER_API_KEY=$(atelier key create admin --role admin)`，保存该密钥，再运行 `atelier auth anonymous none`",
+    "如果各节点还没有 cluster_token，请运行 `openssl rand -hex 32`，在每个节点上把 cluster_token 设为其输出并重启（没有 id 的节点还需要 `--node 1`）；然后运行 `export ATELIER_API_KEY=$(atelier key create admin --role admin)`，保存该密钥，为每个客户端分配密钥，再运行 `atelier auth anonymous none --yes`",
   fix_tls: "请在各节点上设置 `tls.certificate` 和 `tls.key`；参见 docs/guides/certificates.md",
   fix_replace_key: "请创建替代的密钥，然后运行 `atelier key revoke {name}`",
 };

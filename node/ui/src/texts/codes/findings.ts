@@ -87,7 +87,7 @@ export const findings: Record<string, string> = {
   fix_slow_disk: "每次写入都要等待 fsync：请换用更快或负载更低的磁盘",
   fix_disk_error: "请检查磁盘是否已满、只读或有故障；可查看 `dmesg`",
   folder_public: "本机的所有用户都能读取 {path} 中的提示词和图片",
-  fix_folder_mode: "请对 {path} 运行 `chmod o-rwx`",
+  fix_folder_mode: "请运行 `chmod o-rwx {path}`",
   fix_disk_space: "请腾出空间，或迁移数据目录；磁盘写满后节点会停止参与",
 
   // Certificates.

@@ -36,7 +36,7 @@ export const http: Record<string, string> = {
   path_not_found: "没有路径 {path}；GET /openapi.json 会列出所有路径",
   method_not_allowed: "此路径不接受 {method}；GET /openapi.json 会列出可用的方法",
   cross_site:
-    "不接受来自其他网站的浏览器请求；如需允许此页面，请把它的源（origin）加入每个节点配置的 listen.cors_origins",
+    "不接受来自其他网站的浏览器请求；如需允许此页面，请把它的源（origin）加入每个节点配置的 listen.cors_origins；如果这是本节点自己的页面，请让代理转发带端口的 Host 头",
   unknown_host:
     "访问此节点所用的域名 {host} 不受信任（可能被用于 DNS 重绑定）；请把它加入每个节点配置的 listen.hosts，或通过节点的 IP 地址访问",
 
@@ -100,6 +100,7 @@ export const http: Record<string, string> = {
   upload_expired:
     "上传的文件“{name}”已被擦除，或已为该租户更新的文件腾出空间；请重新上传。管理员可以调高 uploads.tenant_mb_max",
   file_only_downloadable: "该文件超过 {limit} 字节，只能下载；请使用更小的文件",
+  masked_too_large: "带蒙版的图片存为 PNG 后超过 {limit} 字节；请缩小原图",
   mask_of_other_size: "蒙版为 {mask} 像素，而原图为 {image}；请发送尺寸相同的蒙版",
   comfy_job_not_found: "该租户没有提示 {id}；它可能已被删除",
   prompt_id_invalid: "prompt_id 应为 1 到 {max} 字节；请发送 UUID，或省略它",
