@@ -12,7 +12,6 @@ use atelier_files::atomic::{self, Durability};
 use super::bundle::DATA_DIRECTORY;
 use super::directory::Directory;
 use super::worker_user;
-use crate::cli::output::text::note;
 
 /// The user and the group of a node.
 pub(super) const NODE_USER: &str = "atelier";
@@ -62,32 +61,6 @@ pub(super) fn create_directory(path: &str, user: &str) -> anyhow::Result<()> {
     chown(directory.path(), Some(id("-u", user)?), Some(id("-g", user)?))
         .and_then(|()| fs::set_permissions(directory.path(), Permissions::from_mode(0o700)))
         .with_context(|| format!("cannot give {path} to the user {user}"))
-}
-
-/// Prepares the folder of a log that Supervisor opens as root. The service can only read there.
-pub(super) fn protect_log(log: &str, user: &str) -> anyhow::Result<()> {
-    let (folder, _) = log.rsplit_once('/').expect("a log's path is absolute");
-    if Path::new(folder).join("atelierd.log").exists() {
-        // The node could no longer rotate that log.
-        note(&format!(
-            "warning: only root should write to {folder}; give the node another log_directory, \
-             delete atelierd.log there, and run this command again"
-        ));
-        return Ok(());
-    }
-    execute("install", &["-d", "-m750", "-o", "root", "-g", user, folder])?;
-
-    // Up to release 0.4, the service owned the folder, so it may have left links there.
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        let found = entry.metadata()?;
-        let is_of_operator = found.is_symlink() && found.uid() == 0;
-        let is_plain = found.is_dir() || (found.is_file() && found.nlink() == 1);
-        if !is_plain && !is_of_operator {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
 }
 
 /// Writes a file atomically and durably. Only its owner and `group` can ever read it.

@@ -58,7 +58,8 @@ pub(super) async fn run(context: &Context, args: &InstallArgs) -> Result<Exit, F
             .hint("mount it; if its disk is gone for good, remove its line from /etc/fstab, or its mount unit"));
     }
 
-    if service.bundle.is_none() && !args.no_start && keeps_shared_user(directory) {
+    let is_shared = worker_user::is_shared();
+    if is_shared && service.bundle.is_none() && !args.no_start {
         service.program = &SHARED_WORKER;
     }
 
@@ -67,15 +68,13 @@ pub(super) async fn run(context: &Context, args: &InstallArgs) -> Result<Exit, F
     let managed = (!args.no_start).then(find).transpose()?;
 
     let group = host::service_group(service.program.user)?;
-    if worker_user::is_shared() {
-        match managed.as_ref().filter(|_| *service.program == WORKER) {
-            Some(worker) => worker.separate_worker()?,
-            None => note(
-                "warning: this machine's worker still has the user atelier, which can read a \
-                 node's secrets; see \"Upgrade a worker of release 0.4\" in \
-                 docs/reference/services.md",
-            ),
-        }
+    if is_shared {
+        note(
+            "warning: this machine's worker still has the user atelier, which can read a node's \
+             secrets; see \"Upgrade a worker of release 0.4\" in docs/reference/services.md",
+        );
+    } else if let Some(worker) = managed.as_ref().filter(|_| service.bundle.is_none()) {
+        worker.separate_worker()?;
     }
 
     let is_current = service.bundle.as_ref().is_some_and(|it| it.settings().is_current());
@@ -99,14 +98,6 @@ pub(super) async fn run(context: &Context, args: &InstallArgs) -> Result<Exit, F
     let Some(bundle) = &service.bundle else { return admission::of_worker(&managed).await };
     let must_join = service.rejoins || (is_current && !args.renew);
     admission::of_node(context, &managed, bundle, must_join).await
-}
-
-/// Whether a worker of release 0.4 would stop working under its own user.
-fn keeps_shared_user(directory: &Path) -> bool {
-    let needed = worker_user::needed_path(&directory.join(ENVIRONMENT));
-    let Some(path) = needed.filter(|_| worker_user::is_shared()) else { return false };
-    note(&format!("the worker needs {path}, which belongs to the user atelier"));
-    true
 }
 
 /// Where a node records its fellow members, so that it notices an empty data directory.

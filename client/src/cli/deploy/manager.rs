@@ -6,8 +6,8 @@ use std::process::Command;
 use anyhow::Context as _;
 
 use super::bundle::DATA_DIRECTORY;
-use super::host::{NODE_USER, WORKER_USER, create_directory, execute, protect_log};
-use super::worker_user;
+use super::host::{NODE_USER, WORKER_USER, create_directory, execute};
+use super::{supervisor, worker_user};
 use crate::cli::daemon;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::text::note;
@@ -27,15 +27,19 @@ pub(super) struct Program {
     /// What Supervisor needs, and systemd has in the unit.
     supervisor_file: &'static str,
     directories: &'static [&'static str],
+    /// Supervisor opens it as root, so its folder belongs to root.
     log: &'static str,
+    /// The log up to release 0.4, in a folder of the node's user.
+    former_log: &'static str,
 }
 
 pub(super) const NODE: Program = Program {
     name: "atelierd",
     user: NODE_USER,
     supervisor_file: include_str!("../../../../node/deploy/supervisor.conf"),
-    directories: &[DATA_DIRECTORY, "/var/cache/atelier"],
-    log: "/var/log/atelier/supervisor.log",
+    directories: &[DATA_DIRECTORY, "/var/cache/atelier", "/var/log/atelier"],
+    log: "/var/log/atelierd/supervisor.log",
+    former_log: "/var/log/atelier/supervisor.log",
 };
 
 pub(super) const WORKER: Program = Program {
@@ -44,11 +48,11 @@ pub(super) const WORKER: Program = Program {
     supervisor_file: include_str!("../../../../node/deploy/supervisor-worker.conf"),
     directories: &[worker_user::HOME],
     log: "/var/log/atelier-worker/supervisor.log",
+    former_log: "/var/log/atelier/worker.log",
 };
 
-/// A worker of release 0.4 that needs files of the node's user.
-pub(super) const SHARED_WORKER: Program =
-    Program { user: NODE_USER, log: "/var/log/atelier/worker.log", ..WORKER };
+/// A worker of release 0.4 that still has the node's user.
+pub(super) const SHARED_WORKER: Program = Program { user: NODE_USER, ..WORKER };
 
 /// A service under its manager.
 pub(super) struct Managed {
@@ -107,39 +111,24 @@ impl Managed {
         self.supervisor_file.is_some()
     }
 
-    /// Stops a worker that has the node's user, and gives it its own from the next start on.
-    pub(super) fn separate_worker(&self) -> Result<(), Failure> {
-        let file = self.supervisor_file.as_ref();
-        let is_known = self.is_supervisor() && self.is_known();
-        if let Some(file) = file.filter(|file| is_known && !self.is_in(file)) {
-            let what = format!("the worker needs a new user, but is not in {}", file.display());
-            return Err(Failure::new(Exit::Conflict, what)
-                .hint("give --supervisor the file that has its program"));
+    /// If the worker has the node's user, stops it, and gives it its own from the next start on.
+    pub(super) fn separate_worker(&self) -> anyhow::Result<()> {
+        let had_drop_in = worker_user::remove_drop_in()?;
+        if !self.edit_file(worker_user::separate)? && !had_drop_in {
+            return Ok(());
         }
 
         self.stop()?;
-        if let Some(file) = file.filter(|file| self.is_in(file)) {
-            worker_user::separate_in_supervisor(file, &self.heading())
-                .with_context(|| format!("cannot write {}", file.display()))?;
-        }
-        if is_known {
-            // Supervisor then reads the changed file at the next start.
-            execute("supervisorctl", &["remove", self.program.name])?;
-        }
-        worker_user::separate()?;
         if !self.is_supervisor() {
             execute("systemctl", &["daemon-reload"])?;
         }
-        note(&format!(
-            "the worker's user is now {WORKER_USER}; give it any other folder that the worker or \
-             its server writes"
-        ));
+        note(&format!("the worker's user is now {WORKER_USER}"));
         Ok(())
     }
 
     pub(super) fn stop(&self) -> anyhow::Result<()> {
         let name = self.program.name;
-        if matches!(self.process(), Process::Running { .. }) {
+        if self.is_running() {
             note(&format!(
                 "stopping {name}, which hands over its jobs; this can take several minutes"
             ));
@@ -162,8 +151,12 @@ impl Managed {
         };
 
         self.program.directories.iter().try_for_each(|path| create_directory(path, user))?;
-        protect_log(self.program.log, user)?;
+        self.prepare_log()?;
         if self.is_known() {
+            if self.is_in(file) && !self.is_running() {
+                // Only this makes Supervisor read a changed file.
+                drop(execute("supervisorctl", &["update", name]));
+            }
             // If the process exits at once, `process` shows that.
             drop(execute("supervisorctl", &["start", name]));
             return Ok(());
@@ -180,6 +173,38 @@ impl Managed {
             Failure::from(error)
                 .hint("the [include] section of supervisord.conf must match that file")
         })
+    }
+
+    /// Creates the log's folder, where the service can only read, and moves a former log there.
+    fn prepare_log(&self) -> anyhow::Result<()> {
+        let Program { name, user, log, former_log, .. } = *self.program;
+        let (folder, _) = log.rsplit_once('/').expect("a log's path is absolute");
+        execute("install", &["-d", "-m750", "-o", "root", "-g", user, folder])?;
+
+        if self.edit_file(|line| line.replace(former_log, log))? && self.is_running() {
+            note(&format!(
+                "warning: Supervisor writes as root to {former_log}, which the service can \
+                 replace; run `supervisorctl update {name}`, which restarts it with {log}"
+            ));
+        }
+        supervisor::link_log(former_log, log).with_context(|| format!("cannot link {former_log}"))
+    }
+
+    /// Edits the lines of the program in Supervisor's file, and returns whether any has changed.
+    fn edit_file(&self, edit: impl Fn(&str) -> String) -> anyhow::Result<bool> {
+        let Some(file) = &self.supervisor_file else { return Ok(false) };
+        let text = std::fs::read_to_string(file).unwrap_or_default();
+        let edited = supervisor::edit_section(&text, &self.heading(), edit);
+        if edited == text {
+            return Ok(false);
+        }
+
+        std::fs::write(file, edited).with_context(|| format!("cannot write {}", file.display()))?;
+        Ok(true)
+    }
+
+    fn is_running(&self) -> bool {
+        matches!(self.process(), Process::Running { .. })
     }
 
     pub(super) fn process(&self) -> Process {

@@ -18,6 +18,7 @@ pub(crate) mod new_files;
 mod node_client;
 mod node_config;
 mod proxy;
+mod supervisor;
 #[cfg(test)]
 mod tests;
 mod worker_user;

@@ -27,61 +27,30 @@ const VARIABLES: [&str; 15] = [
     "VIRTUAL_ENV=",
 ];
 
-/// Whether the installed worker has the node's user.
+/// Whether the installed worker has the node's user, and must keep it. Only the operator knows
+/// which files it needs, and shows that they are handed over by giving it `HOME` too.
 pub(super) fn is_shared() -> bool {
-    Path::new(DROP_IN).exists() || is_of_node_user(HOME)
+    !belongs_to(WORKER_USER) && (Path::new(DROP_IN).exists() || belongs_to(NODE_USER))
 }
 
-/// Returns a path of the node's user that the worker's variables name. Without it, the worker fails.
-pub(super) fn needed_path(environment: &Path) -> Option<String> {
-    let variables = variables_of(&atelier_files::text::read(environment).ok()?);
-    let values = variables.lines().filter_map(|line| Some(line.split_once('=')?.1));
-    let mut paths =
-        values.map(|value| value.trim_matches(['"', '\''])).filter(|it| it.starts_with('/'));
-    paths
-        .find(|path| !Path::new(path).starts_with(HOME) && is_of_node_user(path))
-        .map(str::to_owned)
+fn belongs_to(user: &str) -> bool {
+    execute("stat", &["--dereference", "--format=%U", HOME]).is_ok_and(|owner| owner.trim() == user)
 }
 
-fn is_of_node_user(path: &str) -> bool {
-    let owner = execute("stat", &["--dereference", "--format=%U", path]);
-    owner.is_ok_and(|owner| owner.trim() == NODE_USER)
-}
-
-/// Gives a stopped worker's files to its own user.
-pub(super) fn separate() -> anyhow::Result<()> {
-    if Path::new(HOME).exists() {
-        // It follows no link below the directory.
-        let (from, to) = (format!("--from={NODE_USER}"), format!("{WORKER_USER}:"));
-        execute("chown", &["--recursive", &from, &to, &format!("{HOME}/")])?;
-    }
+/// Deletes the package's drop-in, and returns whether there was one.
+pub(super) fn remove_drop_in() -> io::Result<bool> {
     match std::fs::remove_file(DROP_IN) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error.into()),
-        _ => Ok(()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        removed => removed.map(|()| true),
     }
 }
 
-/// Changes the worker's section in a file of Supervisor, and keeps the operator's other settings.
-pub(super) fn separate_in_supervisor(file: &Path, heading: &str) -> io::Result<()> {
-    let mut text = String::new();
-    let mut is_in_section = false;
-    for line in std::fs::read_to_string(file)?.lines() {
-        if line.starts_with('[') {
-            is_in_section = line.starts_with(heading);
-        }
-
-        if !is_in_section {
-            text += line;
-        } else if line.replace(' ', "") == format!("user={NODE_USER}") {
-            text += &format!("user={WORKER_USER}");
-        } else {
-            text += &line
-                .replace("/etc/atelier/environment", "/etc/atelier/worker.environment")
-                .replace("/var/log/atelier/worker.log", "/var/log/atelier-worker/supervisor.log");
-        }
-        text.push('\n');
+/// Returns a line of a worker's section in Supervisor's file, as it is for the worker's own user.
+pub(super) fn separate(line: &str) -> String {
+    if line.replace(' ', "") == format!("user={NODE_USER}") {
+        return format!("user={WORKER_USER}");
     }
-    std::fs::write(file, text)
+    line.replace("/etc/atelier/environment", "/etc/atelier/worker.environment")
 }
 
 /// Returns the lines of the node's environment file that a worker may have.
@@ -116,19 +85,12 @@ mod tests {
     }
 
     #[test]
-    fn only_the_workers_section_changes() -> io::Result<()> {
-        let node = include_str!("../../../../node/deploy/supervisor.conf");
+    fn the_workers_section_gets_its_user_and_its_environment_file() {
         let worker = include_str!("../../../../node/deploy/supervisor-worker.conf");
         let released = worker
             .replace("user=atelier-worker", "user = atelier")
-            .replace("worker.environment", "environment")
-            .replace("atelier-worker/supervisor.log", "atelier/worker.log");
-        let file = tempfile::NamedTempFile::new()?;
-        std::fs::write(&file, format!("{released}priority=5\n{node}"))?;
+            .replace("worker.environment", "environment");
 
-        separate_in_supervisor(file.path(), "[program:atelier-worker]")?;
-
-        assert_eq!(std::fs::read_to_string(&file)?, format!("{worker}priority=5\n{node}"));
-        Ok(())
+        assert_eq!(Vec::from_iter(released.lines().map(separate)), Vec::from_iter(worker.lines()));
     }
 }
