@@ -1,6 +1,8 @@
 //! Lists the files of the page that Vite made, so that the program contains them; none where it was not built.
 
+use flate2::{Compression, write::GzEncoder};
 use std::fmt::Write as _;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
@@ -25,7 +27,21 @@ fn main() -> io::Result<()> {
     }
     table.push_str("];\n");
     let out = env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("cargo sets OUT_DIR"))?;
+    table += &compress(&files, Path::new(&out))?;
     fs::write(Path::new(&out).join("built_page.rs"), table)
+}
+
+/// Writes a gzip file for each file, and returns their table, in the same order.
+fn compress(files: &[PathBuf], out: &Path) -> io::Result<String> {
+    let mut table = "static GZIPPED: &[&[u8]] = &[\n".to_owned();
+    for (number, file) in files.iter().enumerate() {
+        let path = out.join(format!("{number}.gz"));
+        let mut encoder = GzEncoder::new(fs::File::create(&path)?, Compression::best());
+        encoder.write_all(&fs::read(file)?)?;
+        encoder.finish()?;
+        writeln!(table, "    include_bytes!({path:?}),").map_err(io::Error::other)?;
+    }
+    Ok(table + "];\n")
 }
 
 fn list(directory: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 
-// The files of `node/ui/dist`, by path; empty where it was not built.
+// The files of `node/ui/dist`, by path, and the same in gzip; empty where it was not built.
 include!(concat!(env!("OUT_DIR"), "/built_page.rs"));
 
 /// What is served where Vite's page was not built.
@@ -46,7 +46,7 @@ pub(super) fn router() -> Router<HttpState> {
 /// The page, whatever this peer can do now. Health scripts ask for this path too and read the status
 /// alone, so it says whether this peer serves.
 async fn page(State(http): State<HttpState>, request: HeaderMap) -> Response {
-    let mut response = serve(INDEX);
+    let mut response = serve(INDEX, &request);
     // The page may move to another node. Listing the nodes here would show them to any visitor.
     let has_others = http.gateway.replica.raft_status().addresses.len() > 1;
     if has_others && !is_proxied(&request) {
@@ -67,12 +67,12 @@ async fn look(State(http): State<HttpState>) -> StatusCode {
     }
 }
 
-async fn file(uri: Uri) -> Response {
-    serve(uri.path())
+async fn file(uri: Uri, request: HeaderMap) -> Response {
+    serve(uri.path(), &request)
 }
 
-fn serve(path: &str) -> Response {
-    let Some((path, bytes)) = files().iter().find(|(known, _)| *known == path) else {
+fn serve(path: &str, request: &HeaderMap) -> Response {
+    let Some(index) = files().iter().position(|(known, _)| *known == path) else {
         return StatusCode::NOT_FOUND.into_response();
     };
     let caching = match path.starts_with(HASHED) {
@@ -88,7 +88,26 @@ fn serve(path: &str) -> Response {
         // With no referrer at all browsers would name no origin either, by which a call of this page is known.
         (HeaderName::from_static("referrer-policy"), "same-origin"),
     ];
-    (headers, *bytes).into_response()
+
+    // The page itself is small, and health scripts search its text.
+    let Some(gzipped) = GZIPPED.get(index).filter(|_| path != INDEX) else {
+        return (headers, files()[index].1).into_response();
+    };
+    let varies = [(header::VARY, "accept-encoding")];
+    match accepts_gzip(request) {
+        true => (headers, varies, [(header::CONTENT_ENCODING, "gzip")], *gzipped).into_response(),
+        false => (headers, varies, files()[index].1).into_response(),
+    }
+}
+
+/// Source: RFC 9110, section 12.5.3.
+fn accepts_gzip(request: &HeaderMap) -> bool {
+    let lists = request.get_all(header::ACCEPT_ENCODING).iter().filter_map(|it| it.to_str().ok());
+    lists.flat_map(|list| list.split(',')).any(|coding| {
+        let (name, weight) = coding.split_once(';').unwrap_or((coding, ""));
+        let weight = weight.split_once('=').and_then(|(_, it)| it.trim().parse::<f32>().ok());
+        name.trim().eq_ignore_ascii_case("gzip") && weight != Some(0.0)
+    })
 }
 
 fn media_type(path: &str) -> &'static str {
@@ -124,6 +143,19 @@ mod tests {
                 assert_ne!(media_type(path), "application/octet-stream", "{path}");
             }
             assert!(!html.contains("http://") && !html.contains("https://"));
+        }
+    }
+
+    #[test]
+    fn gzip_is_sent_only_to_a_client_that_names_it() {
+        for (value, expected) in [
+            ("gzip, br", true),
+            ("br, GZIP ; q=0.5", true),
+            ("gzip;q=0.0", false),
+            ("identity", false),
+        ] {
+            let request = [(header::ACCEPT_ENCODING, value.parse().expect("a header"))];
+            assert_eq!(accepts_gzip(&HeaderMap::from_iter(request)), expected, "{value}");
         }
     }
 

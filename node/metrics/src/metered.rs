@@ -250,6 +250,10 @@ impl Store for MeteredStore {
         self.inner.scrub(tree)
     }
 
+    fn segments(&self) -> Option<&dyn atelier_ports::store::SegmentStore> {
+        self.inner.segments()
+    }
+
     fn bytes_on_disk(&self, tree: Tree) -> Result<u64, StoreError> {
         self.inner.bytes_on_disk(tree)
     }

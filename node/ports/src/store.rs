@@ -1,7 +1,9 @@
 //! The key-value store below the log and the snapshots. A write is durable when it returns.
 
+use atelier_state::Digest;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// Bytes of the longest key; longer ones are refused.
@@ -95,6 +97,11 @@ pub trait Store: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Returns where the snapshots of [`Tree::State`] can keep their segments, if anywhere.
+    fn segments(&self) -> Option<&dyn SegmentStore> {
+        None
+    }
+
     /// Says how many bytes a tree takes on the disk.
     ///
     /// # Errors
@@ -103,6 +110,23 @@ pub trait Store: Send + Sync + 'static {
 
     /// Says where a tree is, for people.
     fn place(&self, tree: Tree) -> String;
+}
+
+/// Keeps the segments of snapshots, each under the BLAKE3 hash of its bytes.
+///
+/// Calls block, and fail as [`Store::write`] does. Reads may run beside the one writer.
+pub trait SegmentStore: Send + Sync {
+    /// Stores a segment, unless it is there and intact. It is durable after [`SegmentStore::sync`].
+    fn put(&self, digest: Digest, bytes: &[u8]) -> Result<(), StoreError>;
+
+    /// Makes all segments durable.
+    fn sync(&self) -> Result<(), StoreError>;
+
+    /// Reads a segment, which the caller checks against its digest.
+    fn get(&self, digest: Digest) -> Result<Option<Bytes>, StoreError>;
+
+    /// Deletes all other segments, durably. No file has their bytes afterwards.
+    fn retain(&self, kept: &BTreeSet<Digest>) -> Result<(), StoreError>;
 }
 
 /// What brings a peer back whose directory is of no use any more. It keeps its address and gets a new id, since the old

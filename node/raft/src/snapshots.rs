@@ -5,9 +5,9 @@ use super::codec;
 use super::types::{LogId, Snapshot, SnapshotMeta};
 use atelier_ports::tasks;
 use atelier_ports::{Store, StoreError, Tree};
-use atelier_state::State;
+use atelier_state::{State, features};
 use atelier_storage::LoadError;
-use atelier_storage::snapshots::{Snapshots, Stored};
+use atelier_storage::snapshots::{Put, Snapshots, Stored};
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use std::io;
@@ -15,9 +15,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
-/// Chunks of a snapshot that are read, and sent, at a time.
-const PART_CHUNKS: u32 = 5;
-/// The same in bytes, of a snapshot in memory.
+/// Bytes of a snapshot that are read, and sent, at a time.
 const PART_BYTES: usize = 256 * 1024;
 /// Parts that are read ahead. Filled by a disk that is quicker than the network; then the disk waits.
 const PARTS_AHEAD_MAX: usize = 1;
@@ -111,9 +109,8 @@ impl Shelf {
     pub(super) async fn build(&self, meta: SnapshotMeta, state: State) -> io::Result<Snapshot> {
         let shelf = self.clone();
         blocking(move || {
-            let stored = shelf.put(&meta, |disk, store| {
-                disk.save_parts(store, |put| codec::encode_snapshot(&meta, &state, put))
-            })?;
+            let stored =
+                shelf.put(&meta, &state, |put| codec::encode_snapshot(&meta, &state, put))?;
             Ok(shelf.snapshot(meta, stored))
         })
         .await
@@ -138,7 +135,7 @@ impl Shelf {
                 let reason = format!("snapshot {meta} came where {announced} was announced");
                 return Err(io::Error::other(reason));
             }
-            shelf.put(&meta, |disk, store| disk.save_parts(store, |put| put(&bytes)))?;
+            shelf.put(&meta, &state, |put| put(&bytes))?;
             Ok(state)
         })
         .await
@@ -165,11 +162,17 @@ impl Shelf {
     fn put(
         &self,
         meta: &SnapshotMeta,
-        save: impl FnOnce(&mut Snapshots, &dyn Store) -> Result<(), StoreError>,
+        state: &State,
+        parts: impl FnOnce(&mut Put<'_>) -> Result<(), StoreError>,
     ) -> io::Result<Stored> {
         let (mut disk, store) = (lock(&self.disk), self.store.as_ref());
         if self.last_log_id() <= meta.last_log_id {
-            save(&mut disk, store).map_err(io::Error::other)?;
+            // Until every node is upgraded, this one can return to its earlier release.
+            let saved = match state.features() >= features::RECORDED_FACTS {
+                true => disk.save_segments(store, parts),
+                false => disk.save_parts(store, parts),
+            };
+            saved.map_err(io::Error::other)?;
             let stored = disk.stored();
             lock(&self.current).taken = Some((meta.clone(), stored));
             // Only now: until here the shelf itself held the one before.
@@ -218,9 +221,10 @@ impl SnapshotData {
                 let (sender, mut parts) = mpsc::channel(PARTS_AHEAD_MAX);
                 // By a task of the node's own: the one that sends them is the connection's.
                 drop(tasks::spawn(async move {
-                    for from in (0..stored.chunks()).step_by(PART_CHUNKS as usize) {
+                    let count = (PART_BYTES / stored.chunk_bytes_max()).max(1);
+                    for from in (0..stored.chunks()).step_by(count) {
                         let (shelf, stored) = (shelf.clone(), stored.clone());
-                        let chunks = from..stored.chunks().min(from + PART_CHUNKS);
+                        let chunks = from..stored.chunks().min(from + count as u32);
                         let read = blocking(move || shelf.read(&stored, chunks)).await;
                         let Ok(part) = read else { return };
                         if sender.send(part).await.is_err() {

@@ -25,6 +25,7 @@ pub mod log;
 pub mod memory;
 mod preopen_copy;
 mod retired;
+mod segment_files;
 pub mod sled_store;
 pub mod snapshots;
 mod stats;

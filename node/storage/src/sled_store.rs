@@ -33,7 +33,8 @@ use super::high_water_mark::Floor;
 use super::journal::{self, Journal};
 use super::preopen_copy::Untouched;
 use super::retired;
-use atelier_ports::store::COME_BACK;
+use super::segment_files::SegmentFiles;
+use atelier_ports::store::{COME_BACK, SegmentStore};
 use atelier_ports::{Batch, Store, StoreError, Tree};
 use bytes::Bytes;
 use std::fmt::Display;
@@ -71,6 +72,7 @@ impl Default for RewriteBounds {
 pub struct SledStore {
     log: Database,
     state: Database,
+    segments: SegmentFiles,
 }
 
 /// Why a store could not be opened. Nothing was deleted.
@@ -114,7 +116,9 @@ impl SledStore {
         // Snapshots are written in large batches as it is.
         let log = Database::open(directory.join("log"), bounds, true)?;
         let state = Database::open(directory.join("state"), bounds, false)?;
-        Ok(SledStore { log, state })
+        let segments = SegmentFiles::open(state.directory.join("segments"));
+        let segments = segments.map_err(|error| io_error(&state.directory, &error))?;
+        Ok(SledStore { log, state, segments })
     }
 
     fn database(&self, tree: Tree) -> &Database {
@@ -159,8 +163,13 @@ impl Store for SledStore {
         self.database(tree).scrub()
     }
 
+    fn segments(&self) -> Option<&dyn SegmentStore> {
+        Some(&self.segments)
+    }
+
     fn bytes_on_disk(&self, tree: Tree) -> Result<u64, StoreError> {
-        self.database(tree).generation().bytes_on_disk()
+        let segments = if tree == Tree::State { self.segments.bytes_on_disk() } else { 0 };
+        Ok(self.database(tree).generation().bytes_on_disk()? + segments)
     }
 
     fn place(&self, tree: Tree) -> String {

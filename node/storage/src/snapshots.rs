@@ -4,11 +4,19 @@
 //! chunks it has and how many bytes. A new generation is written beside the old one, then one batch flips `snapshot`,
 //! then the old chunks are removed, but for those that somebody still reads. So a crash at any moment leaves the old
 //! snapshot or the new one, whole.
+//!
+//! The chunks of a segmented snapshot hold only its index, and `snapshot` has one more byte, which says so. Its bytes are
+//! in [`segments`], which are durable before the index is written, and are removed after it.
+
+mod segments;
+#[cfg(test)]
+mod tests;
 
 use super::LoadError;
 use super::frame;
 use atelier_ports::{Batch, Store, StoreError, Tree};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use segments::{Cutter, Index, SEGMENT_BYTES_MAX};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::{iter, mem};
@@ -18,21 +26,25 @@ const CHUNK_BYTES: usize = 48 * 1024;
 /// Chunks of one batch, 768 KiB: larger batches would hold sled's pages in memory for longer.
 const BATCH_CHUNKS: usize = 16;
 const CURRENT: &[u8] = b"snapshot";
+/// The last byte of the head of a segmented snapshot.
+const SEGMENTED: u8 = 1;
 
 /// The snapshots of one store.
 pub struct Snapshots {
     current: Current,
+    // Of the current one, if it is segmented.
+    index: Option<Arc<Index>>,
     // The highest generation of which chunks may be left: a crash may have come before its switch.
     generation: u64,
     // Generations that are held. Each peer that is sent a snapshot holds one.
-    held: Vec<(u64, Weak<()>)>,
+    held: Vec<(u64, Weak<Option<Arc<Index>>>)>,
 }
 
 /// A snapshot on the disk, which stays there for as long as this is held, whichever is current by then.
 #[derive(Clone)]
 pub struct Stored {
     place: Current,
-    _held: Arc<()>,
+    index: Arc<Option<Arc<Index>>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,6 +52,7 @@ struct Current {
     generation: u64,
     chunks: u32,
     bytes: u64,
+    is_segmented: bool,
 }
 
 impl Snapshots {
@@ -48,13 +61,13 @@ impl Snapshots {
     /// # Errors
     /// When the store fails, or a chunk is damaged or missing.
     pub fn load(store: &dyn Store) -> Result<(Snapshots, Option<Bytes>), LoadError> {
-        let snapshots = Snapshots::open(store)?;
+        let mut snapshots = Snapshots::open(store)?;
         let is_there = snapshots.current != Current::default();
-        let bytes = is_there.then(|| snapshots.current.read(store)).transpose()?;
-        Ok((snapshots, bytes))
+        let chunks = is_there.then(|| snapshots.stored().read(store)).transpose()?;
+        Ok((snapshots, chunks.map(|chunks| chunks.concat().into())))
     }
 
-    /// Finds the current snapshot, and reads nothing of it. Blocks, and writes nothing.
+    /// Finds the current snapshot, and reads at most its index. Blocks, and writes nothing.
     ///
     /// # Errors
     /// When the store fails, or its head is damaged.
@@ -68,11 +81,17 @@ impl Snapshots {
         let head = head.map_err(|error| corrupt(error.to_string()))?;
         let current = Current::decode(head).ok_or_else(|| corrupt("not a head".to_owned()))?;
         let generation = generation.max(current.generation);
-        Ok(Snapshots::new(current, generation))
+
+        let mut snapshots = Snapshots::new(current, generation);
+        if current.is_segmented {
+            let index = Index::decode(current.read(store)?);
+            snapshots.index = Some(index.ok_or_else(|| corrupt("not an index".to_owned()))?);
+        }
+        Ok(snapshots)
     }
 
     fn new(current: Current, generation: u64) -> Snapshots {
-        Snapshots { current, generation, held: Vec::new() }
+        Snapshots { current, index: None, generation, held: Vec::new() }
     }
 
     /// Makes bytes the current snapshot, and removes the others; they are durable on return. Blocks.
@@ -97,22 +116,51 @@ impl Snapshots {
     ) -> Result<(), StoreError> {
         // A node that is killed over each of its snapshots must not fill its disk with their beginnings.
         self.remove_others(store)?;
+        self.switch(store, parts, None)
+    }
+
+    /// As [`Snapshots::save_parts`], but writes only the segments that the store lacks, if it can
+    /// keep segments. Releases before feature level 27 cannot read such a snapshot.
+    ///
+    /// # Errors
+    /// As [`Snapshots::save`].
+    pub fn save_segments(
+        &mut self,
+        store: &dyn Store,
+        parts: impl FnOnce(&mut Put<'_>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let Some(segments) = store.segments() else { return self.save_parts(store, parts) };
+        self.remove_others(store)?;
+
+        let mut cutter = Cutter::new(segments);
+        parts(&mut |bytes| cutter.put(bytes))?;
+        let index = Arc::new(cutter.finish()?);
+        self.switch(store, |put| put(&index.encode()), Some(index.clone()))
+    }
+
+    /// Writes the chunks of a new generation, and makes it the current one.
+    fn switch(
+        &mut self,
+        store: &dyn Store,
+        parts: impl FnOnce(&mut Put<'_>) -> Result<(), StoreError>,
+        index: Option<Arc<Index>>,
+    ) -> Result<(), StoreError> {
         self.generation += 1;
         let mut draft = Draft::new(store, self.generation);
         parts(&mut |bytes| draft.put(bytes))?;
-        let next = draft.finish()?;
+        let next = Current { is_segmented: index.is_some(), ..draft.finish()? };
         let mut batch = Batch::new();
         batch.set(CURRENT, frame::seal(CURRENT, &next.encode()));
         store.write(Tree::State, batch)?;
-        self.current = next;
+        (self.current, self.index) = (next, index);
         Ok(())
     }
 
     /// Holds the current snapshot.
     pub fn stored(&mut self) -> Stored {
-        let held = Arc::new(());
-        self.held.push((self.current.generation, Arc::downgrade(&held)));
-        Stored { place: self.current, _held: held }
+        let index = Arc::new(self.index.clone());
+        self.held.push((self.current.generation, Arc::downgrade(&index)));
+        Stored { place: self.current, index }
     }
 
     /// Whether an earlier snapshot than the current one is held.
@@ -127,6 +175,13 @@ impl Snapshots {
     /// When the store fails; the node must not go on.
     pub fn remove_others(&mut self, store: &dyn Store) -> Result<(), StoreError> {
         self.held.retain(|(_, held)| held.strong_count() > 0);
+        if let Some(segments) = store.segments() {
+            let held = self.held.iter().filter_map(|(_, held)| (*held.upgrade()?).clone());
+            let mut kept = BTreeSet::new();
+            held.chain(self.index.clone()).for_each(|index| kept.extend(&index.digests));
+            segments.retain(&kept)?;
+        }
+
         let held = self.held.iter().map(|(generation, _)| *generation);
         let kept: BTreeSet<u64> = held.chain([self.current.generation]).collect();
         let firsts = iter::once(0).chain(kept.iter().map(|generation| generation + 1));
@@ -151,12 +206,17 @@ impl Snapshots {
 impl Stored {
     /// Bytes of the snapshot.
     pub fn bytes(&self) -> u64 {
-        self.place.bytes
+        self.index().map_or(self.place.bytes, |index| index.bytes)
     }
 
     /// Chunks of the snapshot, numbered from 0.
     pub fn chunks(&self) -> u32 {
-        self.place.chunks
+        self.index().map_or(self.place.chunks, |index| index.digests.len() as u32)
+    }
+
+    /// Bytes of its largest possible chunk.
+    pub fn chunk_bytes_max(&self) -> usize {
+        self.index().map_or(CHUNK_BYTES, |_| SEGMENT_BYTES_MAX)
     }
 
     /// Reads one of its chunks. Blocks.
@@ -164,7 +224,10 @@ impl Stored {
     /// # Errors
     /// When the store fails, or the chunk is damaged or missing.
     pub fn chunk(&self, store: &dyn Store, number: u32) -> Result<Bytes, LoadError> {
-        self.place.chunk(store, number)
+        match self.index() {
+            Some(index) => index.segment(store, number),
+            None => self.place.chunk(store, number),
+        }
     }
 
     /// Reads all of it, in chunks; none where there is no snapshot. Blocks.
@@ -172,7 +235,14 @@ impl Stored {
     /// # Errors
     /// As [`Snapshots::load`].
     pub fn read(&self, store: &dyn Store) -> Result<Vec<Bytes>, LoadError> {
-        self.place.read_chunks(store)
+        match self.index() {
+            Some(index) => (0..self.chunks()).map(|number| index.segment(store, number)).collect(),
+            None => self.place.read_chunks(store),
+        }
+    }
+
+    fn index(&self) -> Option<&Index> {
+        self.index.as_deref()
     }
 }
 
@@ -182,6 +252,7 @@ impl Current {
         body.put_u64(self.generation);
         body.put_u32(self.chunks);
         body.put_u64(self.bytes);
+        body.extend(self.is_segmented.then_some(SEGMENTED));
         body
     }
 
@@ -189,7 +260,13 @@ impl Current {
         let generation = body.try_get_u64().ok()?;
         let chunks = body.try_get_u32().ok()?;
         let bytes = body.try_get_u64().ok()?;
-        body.is_empty().then_some(Current { generation, chunks, bytes })
+        let is_segmented = body[..] == [SEGMENTED];
+        (is_segmented || body.is_empty()).then_some(Current {
+            generation,
+            chunks,
+            bytes,
+            is_segmented,
+        })
     }
 
     fn read(self, store: &dyn Store) -> Result<Bytes, LoadError> {
