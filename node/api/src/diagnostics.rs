@@ -210,6 +210,7 @@ impl Diagnostics {
             node: status.node.0,
             findings,
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            copies: self.inventory.reported_copy_findings(),
             model_files,
             applied_index: view.applied.0,
             state_digest,

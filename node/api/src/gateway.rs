@@ -20,7 +20,9 @@ use atelier_ports::archive::ArchiveService;
 use atelier_ports::backups::{BackupService, BucketBackupService};
 use atelier_ports::maintenance::Upkeep;
 use atelier_ports::relay::Relays;
+use atelier_ports::view::ViewHandle;
 use atelier_ports::{Clock, Entropy, Log};
+use atelier_state::erasure::Erasures as Erasing;
 use std::sync::Arc;
 use tokio::sync::watch as channel;
 
@@ -193,6 +195,24 @@ impl Gateway {
             erasures,
             parts,
         }
+    }
+
+    /// Drops idle searches, and empties the caches of searches and thumbnails when an erasure
+    /// begins or ends. Never returns.
+    pub async fn expire_caches(&self) {
+        let (mut view, mut erasures) = (ViewHandle::from(self.parts.log.view()), Erasing::new());
+        while view.changed().await.is_ok() {
+            let state = view.get_and_mark_seen().state;
+            self.jobs.searches.expire(self.parts.clock.now());
+
+            let current = &state.cluster().erasures;
+            if !current.ptr_eq(&erasures) && !current.keys().eq(erasures.keys()) {
+                self.jobs.searches.clear();
+                self.results.thumbnails.clear();
+            }
+            erasures = current.clone();
+        }
+        std::future::pending().await
     }
 
     /// Returns the node's clock.

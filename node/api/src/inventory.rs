@@ -30,6 +30,9 @@ const POLLED_DEADLINE: Duration = Duration::from_secs(8);
 const REUSE_FACTOR: u32 = 20;
 const REUSE_MAX: Duration = Duration::from_secs(60);
 
+/// With more jobs or results than this, callers that poll get the leader's last report.
+const POLLED_ITEMS_MAX: usize = 1_024;
+
 /// Limits the work that callers cause by asking for reports.
 pub(crate) struct Reports {
     full: Semaphore,
@@ -85,6 +88,24 @@ impl Inventory {
             self.inventory(request, context.deadline).await
         };
         self.requests.measured(context, rpc::GET_INVENTORY, operation).await
+    }
+
+    /// Returns the findings of this node's last report, if it is the leader and has one.
+    pub(crate) fn reported_copy_findings(&self) -> Vec<wire::Finding> {
+        let Some(report) = self.artifacts.last_report() else { return Vec::new() };
+        copies::check_earlier(
+            &to_wire(&report),
+            self.clock.now().saturating_sub(report.surveyed_at),
+        )
+    }
+
+    /// Whether a poll must use the leader's report, because a survey would cost too much.
+    pub(crate) fn polls_use_leader(&self) -> bool {
+        let state = self.replica.state();
+        let is_large = state.jobs_count() > POLLED_ITEMS_MAX
+            || state.artifact_digests().nth(POLLED_ITEMS_MAX).is_some();
+        let has_leader = self.replica.raft_status().leader.is_some();
+        is_large && has_leader && state.features() >= features::RECORDED_FACTS
     }
 
     /// Returns the findings about copies for a caller that polls; the last ones while busy.

@@ -3,12 +3,13 @@
 mod cancel;
 mod claim;
 mod delete;
-mod filter;
+pub(crate) mod filter;
 mod hold;
 pub(crate) mod key_lookup;
 pub(crate) mod notifier;
 pub(crate) mod queue;
 pub(crate) mod remote_waiters;
+pub(crate) mod searches;
 pub(crate) mod wait;
 pub(crate) mod watch;
 
@@ -52,6 +53,7 @@ pub struct Jobs {
     archive: Arc<Archive>,
     models: Arc<Models>,
     notifier: Arc<JobNotifier>,
+    pub(crate) searches: Arc<searches::Searches>,
     progress: ProgressFollower,
     checkpoints: Arc<Checkpoints>,
     pub(crate) awaited: Arc<AwaitedJobs>,
@@ -71,6 +73,7 @@ impl Jobs {
             archive: archive.clone(),
             models: models.clone(),
             notifier: common.parts.lookout.clone(),
+            searches: Arc::default(),
             progress: common.parts.progress.clone(),
             checkpoints: common.parts.checkpoints.clone(),
             awaited: common.parts.awaited.clone(),

@@ -83,6 +83,7 @@ pub use requests::{JobEvents, Listed, WatchUntil, beside};
 pub use resolver::extra_args::loras_from_json;
 pub use resolver::interpret::FieldFault;
 pub use resolver::request::{GenerateRequest, Interface};
+pub use results::VisibleFile;
 pub use served::meter::RelayMeter;
 pub use served::{RelayOrder, RelayedJob};
 

@@ -2,9 +2,11 @@
 
 mod files;
 mod manifests;
+mod thumbnails;
 mod visibility;
 
 pub use files::ResultFile;
+pub use thumbnails::VisibleFile;
 
 use crate::archive::Archive;
 use crate::auth::tenancy::is_visible_result;
@@ -40,6 +42,7 @@ pub struct Results {
     clock: Arc<dyn Clock>,
     manifests: manifests::Manifests,
     parts: files::Parts,
+    pub(crate) thumbnails: thumbnails::Thumbnails,
 }
 
 impl Results {
@@ -52,6 +55,7 @@ impl Results {
             clock: common.parts.clock.clone(),
             manifests: Default::default(),
             parts: Default::default(),
+            thumbnails: Default::default(),
         })
     }
 

@@ -3,7 +3,7 @@
 //! One copy is enough here. Repair makes the others as soon as the membership has changed.
 
 use super::copies::Goal;
-use super::inventory::{NAMES_MAX, Need, Owner, Scope};
+use super::inventory::{NAMES_MAX, Need, Owner};
 use super::repair::CopyError;
 use super::reserve::stores_no_images;
 use super::{Artifacts, FetchError};
@@ -131,7 +131,7 @@ impl Artifacts {
         // A witness has images only from before it became one.
         let is_likely_holder = !stores_no_images(&self.state(), leaves);
         let two = Goal { copies: 2, ..goal.clone() };
-        let (mut survey, mut at_risk) = (self.survey(Scope::All, &two).await, Vec::new());
+        let (mut survey, mut at_risk) = (self.survey(None, &two).await, Vec::new());
         survey.left.retain(|it| it.file.is_none() || !FeatureBug::HandOverSkipsFiles.is_on());
         let mut last_copies = BTreeMap::<NodeId, Vec<Need>>::new();
         while let Some(batch) = survey.next().await {

@@ -346,8 +346,7 @@ impl Artifacts {
         }
 
         let transfer = self.begin_transfer(Transfer { digest, owners, uploader: None })?;
-        let kept_here = self.store(&transfer, bytes.clone()).await;
-        self.replicate(&transfer, bytes, kept_here, wait).await
+        self.replicate(&transfer, bytes, None, wait).await
     }
 
     /// The wait for copies counts towards a job's time limit, so it ends after a tenth of that, or
@@ -360,38 +359,42 @@ impl Artifacts {
         }
     }
 
-    /// Makes the copies of a new file. `kept_here` is the outcome of storing it on this node.
+    /// Stores a new file here and on other nodes at the same time. With a `refusal`, only the others
+    /// store it.
     async fn replicate(
         &self,
         transfer: &Transfer,
         bytes: Bytes,
-        kept_here: Result<(), ShelfError>,
+        refusal: Option<ShelfError>,
         wait: Duration,
     ) -> Result<Kept, KeepError> {
         let digest = transfer.digest;
-        let mut status = self.parts.status.borrow().clone();
+        let status = self.parts.status.borrow().clone();
         let goal = self.goal(&status);
-        let wanted = goal.copies;
+        let (wanted, clock) = (goal.copies, &self.parts.clock);
+        let deadline = clock.now() + wait;
+
         let mut holders = Vec::new();
-        match &kept_here {
-            Ok(()) => holders.push(status.node),
-            Err(_) if self.stores_none() => {}
-            Err(error) => {
+        let kept_here = match refusal {
+            Some(refusal) => Err(refusal),
+            None if self.stores_none() => self.store(transfer, bytes.clone()).await,
+            None => {
+                let here = self.store(transfer, bytes.clone());
+                let others = self.copy_beside_own(transfer, &bytes, status.clone(), &goal, wait);
+                let kept_here;
+                (kept_here, holders) = tokio::join!(biased; here, others);
+                kept_here
+            }
+        };
+
+        if let Err(error) = &kept_here {
+            if !self.stores_none() {
                 tracing::error!(node = %status.node, %digest, %error, "cannot keep an artifact here, others shall");
             }
+            holders.retain(|node| *node != status.node);
+            let deadline = clock.sleep(deadline.saturating_sub(clock.now()));
+            self.copy(transfer, &bytes, &status, &goal, &mut holders, deadline).await;
         }
-        if mutants::is(Mutant::ArtifactBeforeItsCopy) {
-            holders.extend(status.voters.iter().filter(|node| **node != status.node));
-            holders.truncate(wanted);
-        }
-        // A sole voter works on without any other member. Asking a dead one would slow every job.
-        if kept_here.is_ok() && status.voters.len() == 1 {
-            let unresponsive = self.unresponsive();
-            status.learners.retain(|node| !unresponsive.contains(node));
-        }
-
-        let deadline = self.parts.clock.sleep(wait);
-        self.copy(transfer, &bytes, &status, &goal, &mut holders, deadline).await;
         if holders.len() < wanted {
             tracing::warn!(
                 node = %status.node, %digest, copies = holders.len(), wanted,
@@ -407,6 +410,31 @@ impl Artifacts {
             holders.remove(1);
         }
         Ok(Kept { digest, holders })
+    }
+
+    /// Makes the copies that a file needs if this node stores it too. Returns the holders, this
+    /// node first.
+    async fn copy_beside_own(
+        &self,
+        transfer: &Transfer,
+        bytes: &Bytes,
+        mut status: RaftStatus,
+        goal: &copies::Goal,
+        wait: Duration,
+    ) -> Vec<NodeId> {
+        let mut holders = vec![status.node];
+        if mutants::is(Mutant::ArtifactBeforeItsCopy) {
+            holders.extend(status.voters.iter().filter(|node| **node != status.node));
+            holders.truncate(goal.copies);
+        }
+        // A sole voter works on without any other member. Asking a dead one would slow every job.
+        if status.voters.len() == 1 {
+            let unresponsive = self.unresponsive();
+            status.learners.retain(|node| !unresponsive.contains(node));
+        }
+
+        self.copy(transfer, bytes, &status, goal, &mut holders, self.parts.clock.sleep(wait)).await;
+        holders
     }
 
     /// Says how many bytes an artifact has: by its jobs, else as it lies here; none where neither is.

@@ -8,7 +8,7 @@ mod lanes;
 mod schedule;
 
 use super::copies::Goal;
-use super::inventory::{Care, Need, Owner, Scope};
+use super::inventory::{Care, Need, Owner};
 use super::models::blocking;
 use super::owners::{FileOwner, Holder, Transfer};
 use super::{Artifacts, FetchError};
@@ -122,8 +122,7 @@ impl Artifacts {
     async fn find_short(&self, status: &RaftStatus, goal: &Goal) -> Result<Vec<Short>, ShelfError> {
         // Read before the listing, so that an artifact which is stored meanwhile stays counted.
         let (exposed, known) = (self.exposed().clone(), self.located.lock().clone());
-        let (here, mut survey) =
-            (self.parts.shelf.list().await?, self.survey(Scope::All, goal).await);
+        let (here, mut survey) = (self.parts.shelf.list().await?, self.survey(None, goal).await);
         let (mut left, mut uploads) = (std::mem::take(&mut survey.left), exposed.clone());
         let state = self.state();
         let all_respond = self.unresponsive().is_empty();

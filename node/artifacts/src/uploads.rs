@@ -162,13 +162,10 @@ impl Artifacts {
             }
             Err(refusal) => return Err(refusal),
         };
-        let kept_here = match &refusal {
-            None => self.store(&transfer, bytes.clone()).await,
-            Some(refusal) => Err(self.not_stored(&refusal.to_string())),
-        };
+        let not_stored = refusal.as_ref().map(|refusal| self.not_stored(&refusal.to_string()));
 
         let wait = self.settings.copy_deadline.min(COPY_WAIT);
-        let kept = self.replicate(&transfer, bytes, kept_here, wait).await;
+        let kept = self.replicate(&transfer, bytes, not_stored, wait).await;
         // A node that does not store it learns of the limit only from the others.
         let refused = self.uploads.ledger.lock().swap_refusal(&upload, None);
         kept.map_err(|error| match refused {

@@ -33,12 +33,16 @@ struct Node {
 
 impl Node {
     fn new() -> Node {
+        Node::with_status(RaftStatus { node: NODE, ..RaftStatus::default() })
+    }
+
+    fn with_status(status: RaftStatus) -> Node {
         let (view, blobs) = (watch::Sender::new(View::default()), MemoryBlobs::default());
         let parts = ArtifactParts {
             // No two images have the same age.
             shelf: Arc::new(MemoryShelf::new(TickingClock::new(Duration::from_millis(1)))),
             lines: Arc::new(Lines::new(Arc::new(TonicDial))),
-            status: watch::channel(RaftStatus { node: NODE, ..RaftStatus::default() }).1,
+            status: watch::channel(status).1,
             view: view.subscribe(),
             clock: Arc::new(SystemClock::default()),
         };
@@ -191,4 +195,26 @@ async fn legacy_fetch_archived_finds_the_image_of_any_tenant() {
     let digest = node.generate(1).await;
     node.archive(1, digest).await;
     assert_eq!(node.artifacts.fetch_archived(digest).await.unwrap().tenant, "a");
+}
+
+#[tokio::test(start_paused = true)]
+async fn between_surveys_the_leader_checks_only_what_was_unsafe() {
+    let (leader, addresses) = (Some(NODE), [(NODE, String::new())].into());
+    let status =
+        RaftStatus { node: NODE, leader, is_leader: true, addresses, ..Default::default() };
+    let node = Node::with_status(status);
+    let (first, second) = (node.generate(1).await, node.generate(2).await);
+    node.parts.shelf.remove(first).await.unwrap();
+    tokio::spawn(node.artifacts.clone().run_collector(CancellationToken::new()));
+    let missing_after = async |seconds| {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        node.artifacts.last_report().unwrap().missing
+    };
+    assert_eq!(missing_after(5).await, 1);
+
+    node.parts.shelf.remove(second).await.unwrap();
+    assert_eq!(missing_after(60).await, 1, "a safe image was checked again");
+    node.parts.shelf.put(first, image(1)).await.unwrap();
+    assert_eq!(missing_after(15).await, 0);
+    assert_eq!(missing_after(300).await, 1);
 }

@@ -4,6 +4,7 @@ use crate::finding::joined;
 use crate::{Message, failure, passed, text, warning};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::inventory_item::Condition;
+use std::time::Duration;
 
 /// The images and files of jobs that a finding names. It counts the others.
 const JOB_ITEMS_NAMED_MAX: usize = 3;
@@ -35,6 +36,17 @@ pub fn check(report: &wire::InventoryReport, too_old: &[u64]) -> Vec<wire::Findi
     }
     if findings.is_empty() {
         findings.push(passed(text::check_copies(), text::copies_sufficient()));
+    }
+    findings
+}
+
+/// As [`check`], for a report that is as old as this.
+pub fn check_earlier(report: &wire::InventoryReport, age: Duration) -> Vec<wire::Finding> {
+    let age = text::copies_checked_ago(age.as_secs());
+    let mut findings = check(report, &[]);
+    for finding in &mut findings {
+        finding.found += &format!("; {age}");
+        finding.found_details.push(age.coded.clone());
     }
     findings
 }

@@ -10,7 +10,7 @@ const ARGUMENT_BYTES_MAX: usize = 1_024;
 /// One entry of [`text`](crate::text), with its arguments filled in. `Display` gives the English.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Message {
-    coded: CodedMessage,
+    pub(crate) coded: CodedMessage,
     text: String,
 }
 

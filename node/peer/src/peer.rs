@@ -145,6 +145,12 @@ impl Peer {
         shared.start_eraser(archiver.clone());
 
         let gateway = Arc::new(shared.gateway(archiver).with_mute(mute));
+        let cached = gateway.clone();
+        shared.tasks.spawn_loop(
+            Stage::Loops,
+            "caches",
+            async move { cached.expire_caches().await },
+        );
         let readiness = Readiness { health, gateway };
         let servers = shared.start_servers(listeners, &readiness)?;
 

@@ -64,6 +64,7 @@ pub mod regions;
 pub mod registry;
 pub mod reply;
 pub mod requests;
+pub mod results;
 pub mod roster;
 pub mod routing;
 pub mod setbacks;

@@ -83,6 +83,22 @@ impl<'a> Selection<'a> {
         lists.map(|list| list.entries.len()).sum()
     }
 
+    /// Whether it has a job of its state.
+    pub fn contains(&self, job: &Job) -> bool {
+        let phase = PhaseKind::of(&job.phase);
+        let list = self.list(phase, Order::Accepted).filter(|_| self.phases.contains(&phase));
+        list.is_some_and(|list| list.entries.contains(&(job.sequence, job.id().to_bytes())))
+    }
+
+    /// Returns the first jobs that were accepted, in that order.
+    pub fn oldest(&self, count: usize) -> Vec<&'a Job> {
+        let lists = self.phases.iter().filter_map(|phase| self.list(*phase, Order::Accepted));
+        let mut entries = Vec::from_iter(lists.flat_map(|list| list.entries.iter().take(count)));
+        entries.sort();
+        let oldest = entries.into_iter().take(count);
+        oldest.map(|(_, job)| self.state.indexed(&JobId::from_bytes(*job))).collect()
+    }
+
     /// Walks the jobs whose sequence is below `before`, the last accepted first.
     pub fn accepted_before(&self, before: u64) -> impl Iterator<Item = &'a Job> + use<'a> {
         let lists = self.phases.iter().filter_map(|phase| self.list(*phase, Order::Accepted));

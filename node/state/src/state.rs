@@ -26,6 +26,7 @@ use crate::regions::Regions;
 use crate::registry::Registry;
 use crate::reply::{LogIndex, Reply};
 use crate::requests::RequestId;
+use crate::results::{Holdings, KeptJobs};
 use crate::roster::{Node, NodeId};
 use crate::setbacks::Setbacks;
 use crate::settings::{Settings, SettingsRecord};
@@ -35,6 +36,7 @@ use crate::stars::Stars;
 use crate::trail::TrailRecord;
 use crate::usage::Usage;
 use crate::webhooks::Webhooks;
+use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet, Vector};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -83,6 +85,8 @@ pub struct State {
     pub(crate) ended: Ended,
     pub(crate) served_ended: OrdSet<(LogIndex, JobId)>,
     pub(crate) artifacts: OrdSet<(Digest, JobId)>,
+    pub(crate) holdings: Holdings,
+    pub(crate) kept: KeptJobs,
     pub(crate) deadlines: OrdSet<(u64, JobId)>,
     // Unfinished jobs that name a model version.
     pub(crate) pinned: OrdSet<(Arc<str>, JobId)>,
@@ -221,6 +225,15 @@ impl State {
     /// Walks all jobs by their ids.
     pub fn jobs(&self) -> impl Iterator<Item = (&JobId, &Job)> {
         self.jobs.iter().map(|(id, job)| (id, job.as_ref()))
+    }
+
+    /// Walks the ids of the jobs that differ in another state. If one state has grown from the
+    /// other, this costs only what has changed.
+    pub fn changed_jobs<'a>(&'a self, other: &'a State) -> impl Iterator<Item = JobId> + 'a {
+        self.jobs.diff(&other.jobs).map(|item| match item {
+            DiffItem::Add(id, _) | DiffItem::Remove(id, _) => *id,
+            DiffItem::Update { new: (id, _), .. } => *id,
+        })
     }
 
     /// Walks the image jobs that wait for a slot, in serving order: as each would be served, if no

@@ -2,7 +2,7 @@
 
 use super::{Archive, not_read};
 use crate::convert::{self, Invalid};
-use crate::{RequestContext, beside, visible_job};
+use crate::{RequestContext, visible_job};
 use atelier_auth::{Identity, Permission};
 use atelier_ports::archive::ArchivePage;
 use atelier_proto::client::v1 as wire;
@@ -56,16 +56,10 @@ impl Archive {
             };
             let archive = self.reader()?;
 
-            let mut retained = Vec::new();
-            if !only_purged {
-                let turn = self.requests.reading.lists.of(&context.principal.client).wait().await;
-                let (walked, caller) = (state.clone(), identity.clone());
-                retained = beside(move || {
-                    let _turn = turn;
-                    retained_ids(&walked, &caller, highest, limit + 1)
-                })
-                .await?;
-            }
+            let retained = state.kept_jobs(identity.confined_to(), highest);
+            let retained =
+                retained.take_while(|job| !only_purged && identity.sees(&job.submit.tenant));
+            let retained = Vec::from_iter(retained.take(limit + 1).map(Job::id));
             // If the state fills the page, the archive is needed only for the ids between its jobs.
             let lowest = (retained.len() > limit).then(|| retained[limit - 1]);
             let mut archived = match archive {
@@ -86,23 +80,6 @@ impl Archive {
         };
         self.requests.measured(context, rpc::LIST_KEPT_JOBS, operation).await
     }
-}
-
-/// Lists, in descending order, the highest ids of the state's kept jobs that a caller may see.
-fn retained_ids(state: &State, caller: &Identity, highest: JobId, count: usize) -> Vec<JobId> {
-    let mut ids = BTreeSet::new();
-    for (id, job) in state.succeeded() {
-        if job.archive != atelier_state::Archive::NotKept
-            && *id <= highest
-            && caller.sees(&job.submit.tenant)
-        {
-            ids.insert(*id);
-            if ids.len() > count {
-                ids.pop_first();
-            }
-        }
-    }
-    ids.into_iter().rev().collect()
 }
 
 /// Makes a page of `limit` ids from the state's jobs and the archive's.

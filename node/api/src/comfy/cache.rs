@@ -24,8 +24,13 @@ struct Entry<V> {
 
 impl<K, V, const BYTES_MAX: usize> Default for Cache<K, V, BYTES_MAX> {
     fn default() -> Self {
-        let (by_key, by_use) = (BTreeMap::new(), BTreeMap::new());
-        Cache(Mutex::new(Entries { by_key, by_use, uses: 0, bytes: 0 }))
+        Cache(Mutex::new(Entries::empty()))
+    }
+}
+
+impl<K, V> Entries<K, V> {
+    fn empty() -> Self {
+        Entries { by_key: BTreeMap::new(), by_use: BTreeMap::new(), uses: 0, bytes: 0 }
     }
 }
 
@@ -55,6 +60,10 @@ impl<K: Ord + Clone, V: Clone, const BYTES_MAX: usize> Cache<K, V, BYTES_MAX> {
         {
             entries.bytes -= entries.by_key.remove(&oldest).map_or(0, |entry| entry.bytes);
         }
+    }
+
+    pub(crate) fn clear(&self) {
+        *self.lock() = Entries::empty();
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries<K, V>> {

@@ -41,10 +41,16 @@ pub struct Queue {
     ended: usize,
     /// The oldest first, with those in back-off.
     pub pending: Vec<Prompt>,
+    omitted: usize,
     _turn: Share,
 }
 
 impl Queue {
+    /// Returns how many prompts in the middle of `pending` are left out.
+    pub fn omitted(&self) -> usize {
+        self.omitted
+    }
+
     /// Returns the running prompts that have not ended.
     pub fn unfinished_running(&self) -> &[Prompt] {
         &self.running[..self.running.len() - self.ended]
@@ -94,24 +100,39 @@ impl Comfy {
         context: &RequestContext,
         pool: &str,
     ) -> Result<Queue, Status> {
+        self.read_prompt_queue_ends(context, pool, usize::MAX).await
+    }
+
+    /// As [`Comfy::read_prompt_queue`], but of the waiting prompts it may return only the `count`
+    /// oldest, the `count` newest, and those that have their graph.
+    ///
+    /// # Errors
+    /// As [`Comfy::count_prompts`].
+    pub async fn read_prompt_queue_ends(
+        &self,
+        context: &RequestContext,
+        pool: &str,
+        count: usize,
+    ) -> Result<Queue, Status> {
         // From the request's arrival, however long it then waits for a leader.
         let since = self.settled.since(self.clock.as_ref());
         let scope = self.scope(context, pool).await?;
         let state = self.current_state(context).await?;
         let turn = self.requests.reading.lists.of(&context.principal.client).wait().await;
         let walk = move || {
-            let (running, pending) = queue_of(&state, &scope, since);
+            let (running, pending) = queue_of(&state, &scope, since, count);
+            let omitted = scope.select(&state, &[PhaseKind::Queued]).count() - pending.len();
             let first = running.iter().chain(&pending).take(ENTRIES_MAX);
             let first = Vec::from_iter(first.filter_map(|it| state.job_shared(it.id()).cloned()));
             let prompts = |jobs: Vec<&Job>| Vec::from_iter(jobs.into_iter().map(Prompt::of));
             let ended = running.iter().filter(|job| job.phase.is_terminal()).count();
-            (prompts(running), ended, prompts(pending), first)
+            (prompts(running), ended, prompts(pending), omitted, first)
         };
-        let (mut running, ended, mut pending, first) = beside(walk).await?;
+        let (mut running, ended, mut pending, omitted, first) = beside(walk).await?;
         let jobs = first.iter().map(AsRef::as_ref);
         let prompts = Vec::from_iter(running.iter_mut().chain(&mut pending).zip(jobs));
         self.add_graphs(prompts, GRAPHS_BYTES_MAX).await;
-        Ok(Queue { running, ended, pending, _turn: turn })
+        Ok(Queue { running, ended, pending, omitted, _turn: turn })
     }
 
     /// Returns an unfinished prompt of the caller's tenant, and whether it runs.
@@ -201,18 +222,24 @@ impl Comfy {
     }
 }
 
-/// Returns the running and the waiting jobs, each the oldest first.
-fn queue_of<'a>(state: &'a State, scope: &Scope, since: Since) -> (Vec<&'a Job>, Vec<&'a Job>) {
-    let oldest_first = |phase| {
-        let mut jobs = Vec::from_iter(scope.select(state, &[phase]).accepted_before(u64::MAX));
-        jobs.reverse();
-        jobs
-    };
+/// Returns the running jobs and both ends of the waiting ones, each the oldest first.
+fn queue_of<'a>(
+    state: &'a State,
+    scope: &Scope,
+    since: Since,
+    count: usize,
+) -> (Vec<&'a Job>, Vec<&'a Job>) {
     // A cancelled prompt leaves at once: its client checks for that.
     let ended = newest_ended(state, scope, &[PhaseKind::Succeeded, PhaseKind::Failed]);
-    let mut running = oldest_first(PhaseKind::Leased);
+    let mut running = scope.select(state, &[PhaseKind::Leased]).oldest(usize::MAX);
     running.extend(ended.take(SEARCHED_MAX).take_while(|job| since.precedes_end_of(job)));
-    (running, oldest_first(PhaseKind::Queued))
+
+    let queued = scope.select(state, &[PhaseKind::Queued]);
+    let mut pending = queued.oldest(count.max(ENTRIES_MAX));
+    let rest = queued.count() - pending.len();
+    let newest = Vec::from_iter(queued.accepted_before(u64::MAX).take(count.min(rest)));
+    pending.extend(newest.into_iter().rev());
+    (running, pending)
 }
 
 /// Chooses the jobs of a page: first the caller's own, then the others, each the newest first.

@@ -1,20 +1,25 @@
 //! Pages through jobs.
 //!
 //! The state has an index for the queue, the tenant and the phases, so a page visits only its own
-//! jobs. A filter by node or prompt has none: the first page counts the matches, and `next` carries
-//! that total to the later pages, which then visit only the jobs up to their end.
+//! jobs. A filter by node or prompt has none: the first page [finds the
+//! matches](crate::jobs::searches), and `next` carries their total to the later pages, which then
+//! visit only the jobs up to their end.
 
 use super::{Invalid, LIST_JOBS_DEFAULT, LIST_JOBS_MAX, job_id};
 use crate::JobFilter;
 use crate::auth::tenancy::sees_everything;
+use crate::jobs::searches::{Matches, Search};
 use atelier_auth::Identity;
 use atelier_proto::client::v1 as wire;
 use atelier_state::lists::{PhaseKind, Selection};
 use atelier_state::{Job, JobId, LogIndex, State, features};
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 /// The most characters of an invalid `after` that its error quotes.
 const AFTER_CHARS_TOLD: usize = 64;
+/// A list without a count first tries to fill its page from so many jobs.
+const NEWEST_JOBS_MAX: usize = 10_000;
 
 /// Lists the jobs that a caller may see, newest first. If only terminal phases are requested, the
 /// jobs are ordered by their end.
@@ -26,30 +31,23 @@ pub(crate) fn list_jobs(
     identity: &Identity,
     request: &wire::ListJobsRequest,
     filter: &JobFilter,
+    find: impl FnOnce(&Search) -> Matches,
 ) -> Result<wire::ListJobsReply, Invalid> {
     let (phases, limit, cursor) = parse(request)?;
     let tenant = filter.tenant().or(identity.confined_to());
     if !tenant.map_or_else(|| sees_everything(identity), |tenant| identity.sees(tenant)) {
         return Ok(wire::ListJobsReply::default());
     }
-    let served = Some(request.served_model.as_str()).filter(|model| !model.is_empty());
-    let selection = match request.pool.as_str() {
-        "" => state.select(served, tenant, phases),
-        pool => state.select_pool(pool, tenant, phases),
+    let search = Search {
+        served_model: request.served_model.clone(),
+        pool: request.pool.clone(),
+        tenant: tenant.map(str::to_owned),
+        phases,
+        filter: filter.clone(),
     };
-    let matches = |job: &Job| {
-        #[cfg(test)]
-        tests::VISITED.set(tests::VISITED.get() + 1);
-        filter.matches(job)
-    };
-    let total = match cursor.total {
-        _ if filter.is_indexed() => selection.count() as u64,
-        Some(total) => total,
-        None => selection.accepted_before(u64::MAX).filter(|job| matches(job)).count() as u64,
-    };
+
     // One job beyond the limit shows that there is another page.
-    let found = cursor.place.jobs_before(&selection).filter(|job| matches(job));
-    let mut jobs: Vec<&Job> = found.take(limit + 1).collect();
+    let (mut jobs, total) = page_of(state, &search, &cursor, limit + 1, find);
     // During an upgrade, the next page may be read from a node that cannot parse a total.
     let carries_total = !filter.is_indexed() && state.features() >= features::CAUSES;
     let next = match jobs.len() > limit {
@@ -62,6 +60,36 @@ pub(crate) fn list_jobs(
         Place::Finished(..) => super::job_in(state, job, 0),
     };
     Ok(wire::ListJobsReply { jobs: jobs.into_iter().map(convert).collect(), total, next })
+}
+
+/// Returns up to `count` jobs from a cursor on, and the total of the list.
+fn page_of<'a>(
+    state: &'a State,
+    search: &Search,
+    cursor: &Cursor,
+    count: usize,
+    find: impl FnOnce(&Search) -> Matches,
+) -> (Vec<&'a Job>, u64) {
+    let (selection, filter) = (search.select(state), &search.filter);
+    let walk = |jobs_max: usize| {
+        let jobs = cursor.place.jobs_before(&selection).take(jobs_max);
+        Vec::from_iter(jobs.filter(|job| filter.matches(job)).take(count))
+    };
+    let indexed_total = filter.is_indexed().then(|| selection.count() as u64);
+    if let Some(total) = indexed_total.or(cursor.total) {
+        return (walk(usize::MAX), total);
+    }
+
+    if filter.skips_count() {
+        let jobs = walk(NEWEST_JOBS_MAX);
+        if jobs.len() == count {
+            return (jobs, count as u64);
+        }
+    }
+
+    let Matches { total, ids } = find(search);
+    let Some(ids) = ids else { return (walk(usize::MAX), total) };
+    (cursor.place.first_of(ids.iter().filter_map(|id| state.job(*id)), count), total)
 }
 
 fn parse(request: &wire::ListJobsRequest) -> Result<(BTreeSet<PhaseKind>, usize, Cursor), Invalid> {
@@ -155,6 +183,18 @@ impl Place {
         }
     }
 
+    /// Returns the first of some jobs that follow this place, in the order of the list.
+    fn first_of<'a>(self, jobs: impl Iterator<Item = &'a Job>, count: usize) -> Vec<&'a Job> {
+        let (end, order): (_, fn(&Job) -> (u64, JobId)) = match self {
+            Place::Accepted(sequence) => ((sequence, JobId(0)), |job| (job.sequence, job.id())),
+            Place::Finished(index, job) => ((index.0, job), |job| (job.finished.0, job.id())),
+        };
+        let mut jobs = Vec::from_iter(jobs.filter(|job| order(job) < end));
+        jobs.sort_unstable_by_key(|job| Reverse(order(job)));
+        jobs.truncate(count);
+        jobs
+    }
+
     /// Writes the cursor that continues after `last`, in the same order.
     fn next(self, last: &Job, total: Option<u64>) -> String {
         let total = total.map_or_else(String::new, |total| format!(".{total}"));
@@ -166,4 +206,4 @@ impl Place {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

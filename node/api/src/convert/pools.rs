@@ -36,14 +36,14 @@ pub(crate) fn pool(state: &State, name: &str, only: Option<&str>) -> Option<wire
 
 fn own_counts(state: &State, pool: &str, tenant: &str) -> QueueCounts {
     let select = |phase| state.select_pool(pool, Some(tenant), [phase].into());
-    let mut counts =
-        QueueCounts { leased: select(PhaseKind::Leased).count(), ..QueueCounts::default() };
-    for job in select(PhaseKind::Queued).accepted_before(u64::MAX) {
-        counts.queued += 1;
-        counts.delayed += usize::from(job.is_delayed());
-        counts.oldest_ms = job.submit.submitted_ms;
+    let queued = select(PhaseKind::Queued);
+    let delayed = state.delayed().filter_map(|(id, _)| state.job(id));
+    QueueCounts {
+        queued: queued.count(),
+        delayed: delayed.filter(|job| queued.contains(job)).count(),
+        leased: select(PhaseKind::Leased).count(),
+        oldest_ms: queued.oldest(1).first().map_or(0, |job| job.submit.submitted_ms),
     }
-    counts
 }
 
 /// Returns `None` for a job that is no workflow.

@@ -1,5 +1,6 @@
 //! What a client may send, and the exact text of what it may not.
 
+use super::list::tests::list_jobs;
 use super::*;
 use crate::JobFilter;
 use atelier_auth::Identity;

@@ -29,7 +29,7 @@ impl Diagnostics {
         let findings = atelier_health::judge(&facts);
         let emptied = |Visit { node, reply, .. }: Visit| {
             let reply = if reply.node == node { reply } else { wire::ExamineReply::default() };
-            wire::ExamineReply { node, findings: Vec::new(), ..reply }
+            wire::ExamineReply { node, findings: Vec::new(), copies: Vec::new(), ..reply }
         };
         let mut replies = Vec::from_iter(facts.visits.into_iter().map(emptied));
         for (node, finding) in findings {
@@ -59,19 +59,30 @@ impl Diagnostics {
         let status = self.replica.raft_status();
         let others = status.addresses.iter().filter(|(node, _)| **node != status.node);
         let others = others.take(NODES_MAX).map(|(node, address)| self.visit_other(*node, address));
-        let (own, others, copies, mut facts) = tokio::join!(
+        let (own, others, surveyed, mut facts) = tokio::join!(
             self.visit(status.node, async { Ok(self.examine_self().await) }),
             join_all(others),
-            self.clock.timeout(DEADLINE, self.inventory.polled_copy_findings()),
+            self.survey_copies(),
             self.replicated_facts(context),
         );
         facts.visits = [own].into_iter().chain(others).collect();
-        facts.copies = copies.unwrap_or_else(|| {
-            let (found, fix) = (text::copies_unchecked(), text::fix_copies_unchecked());
-            vec![warning(text::check_copies(), found, fix)]
-        });
+        let leader = facts.visits.iter().find(|visit| status.leader == Some(NodeId(visit.node)));
+        facts.copies = surveyed.or_else(|| Some(leader?.reply.copies.clone())).unwrap_or_default();
         facts.unformed = unformed(&status, &facts.visits);
         facts
+    }
+
+    /// Returns `None` where the leader's examination has the findings.
+    async fn survey_copies(&self) -> Option<Vec<wire::Finding>> {
+        if self.inventory.polls_use_leader() {
+            return None;
+        }
+
+        let findings = self.clock.timeout(DEADLINE, self.inventory.polled_copy_findings()).await;
+        Some(findings.unwrap_or_else(|| {
+            let (found, fix) = (text::copies_unchecked(), text::fix_copies_unchecked());
+            vec![warning(text::check_copies(), found, fix)]
+        }))
     }
 
     /// Reads what the caller could also read from other routes.

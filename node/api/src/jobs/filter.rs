@@ -12,6 +12,13 @@ pub struct JobFilter {
     node: Option<NodeId>,
     /// In lowercase.
     search: Option<String>,
+    skips_count: bool,
+}
+
+#[cfg(test)]
+thread_local! {
+    /// Jobs that this thread's filters have looked at.
+    pub(crate) static VISITED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
 impl JobFilter {
@@ -20,7 +27,17 @@ impl JobFilter {
     #[must_use]
     pub fn new(tenant: Option<&str>, node: Option<u64>, search: Option<&str>) -> JobFilter {
         let (tenant, search) = (tenant.map(str::to_owned), search.map(str::to_lowercase));
-        JobFilter { tenant, node: node.map(NodeId), search }
+        JobFilter { tenant, node: node.map(NodeId), search, skips_count: false }
+    }
+
+    /// Lets a list's total be too low, so that the list need not look for matches beyond its page.
+    #[must_use]
+    pub fn without_count(self) -> JobFilter {
+        JobFilter { skips_count: true, ..self }
+    }
+
+    pub(crate) fn skips_count(&self) -> bool {
+        self.skips_count
     }
 
     pub(crate) fn tenant(&self) -> Option<&str> {
@@ -33,6 +50,8 @@ impl JobFilter {
     }
 
     pub(crate) fn matches(&self, job: &Job) -> bool {
+        #[cfg(test)]
+        VISITED.set(VISITED.get() + 1);
         let has_text = |text: &str| match workflow_of(&job.submit.kind, &job.submit.parameters) {
             Some(workflow) => contains(&workflow.summary, text),
             None => convert::parameters(job).is_some_and(|it| contains(&it.prompt, text)),

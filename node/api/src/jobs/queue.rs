@@ -29,8 +29,10 @@ impl Jobs {
     ) -> Result<Listed<wire::ListJobsReply>, Status> {
         let list = async {
             let (state, identity) = (self.replica.state(), context.principal.identity.clone());
+            let (searches, now) = (self.searches.clone(), self.clock.now());
             let list = move || {
-                let mut page = convert::list_jobs(&state, &identity, &request, &filter)?;
+                let find = |search: &_| searches.find(&state, search, now);
+                let mut page = convert::list_jobs(&state, &identity, &request, &filter, find)?;
                 own_positions(&state, identity.confined_to(), &mut page.jobs);
                 Ok::<_, Status>(page)
             };

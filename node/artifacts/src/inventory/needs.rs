@@ -4,6 +4,7 @@ use atelier_engine::text_to_image::{loras_of, pictures_of};
 use atelier_state::mutants::FeatureBug;
 use atelier_state::registry::{Blob, Version};
 use atelier_state::{Archive, CancelCause, Digest, Job, JobId, PartialResult, Phase, State};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// One reason to keep a blob.
@@ -64,14 +65,31 @@ pub enum Care {
 ///
 /// It decodes every job, so call it off the runtime.
 pub fn needs(state: &State) -> impl Iterator<Item = Need> + '_ {
+    registered(state)
+        .chain(of_workflows(state))
+        .chain(state.jobs().flat_map(|(_, job)| of_job(job)))
+}
+
+/// The part of [`needs`] that the registry or some owners have. Of jobs, it decodes only theirs.
+pub(super) fn of_owners<'a>(
+    state: &'a State,
+    owners: &'a BTreeSet<Owner>,
+) -> impl Iterator<Item = Need> + 'a {
+    let jobs = BTreeSet::from_iter(owners.iter().filter_map(Owner::job));
+    let of_jobs = jobs.into_iter().filter_map(|job| state.job(job)).flat_map(of_job);
+    let others = of_workflows(state).chain(of_jobs).filter(|need| owners.contains(&need.owner));
+    registered(state).chain(others)
+}
+
+/// The pools' catalogs and the named uploads.
+fn of_workflows(state: &State) -> impl Iterator<Item = Need> + '_ {
     let catalogs = state.pools().flat_map(|(name, pool)| {
         let need = |digest| Need::image(digest, Owner::Catalog(name.to_owned()), Care::Replicated);
         Vec::from_iter(pool.distinct_catalogs().into_iter().map(need))
     });
     let uploads =
         state.named_digests().map(|it| Need::image(it, Owner::NamedUpload, Care::Replicated));
-    let jobs = state.jobs().flat_map(|(_, job)| of_job(job));
-    registered(state).chain(catalogs).chain(uploads).chain(jobs)
+    catalogs.chain(uploads)
 }
 
 /// Lists the blobs of the image store that a job names: results, partial results and inputs.
@@ -90,7 +108,7 @@ pub fn files_of(job: &Job) -> Vec<Digest> {
 }
 
 /// The part of [`needs`] that the registry names.
-pub(super) fn registered(state: &State) -> impl Iterator<Item = Need> + '_ {
+fn registered(state: &State) -> impl Iterator<Item = Need> + '_ {
     let registry = state.registry();
     let models = registry.versions.iter().flat_map(|Version { name, manifest, .. }| {
         // An unnamed version is a link to `engine.model`, whose original the operator has.

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The leader repeats a report with findings after this time, or ten times as long as it took.
+/// The leader checks what is unsafe again after this time, or ten times as long as that took.
 const REPEAT_MIN: Duration = Duration::from_secs(10);
 
 /// What a report covers.
@@ -66,16 +66,30 @@ pub struct Report {
     pub silent: BTreeSet<NodeId>,
     /// False if the time ran out before every blob was checked.
     pub is_complete: bool,
+    /// In the leader's report: when its last survey of everything began, by this node's clock.
+    pub surveyed_at: Duration,
 }
 
 impl Artifacts {
     /// Asks the members now, for about `within` at most. The copies of `without` do not count.
     pub async fn report(&self, scope: Scope, without: Option<NodeId>, within: Duration) -> Report {
+        let only = (scope == Scope::Registered).then(BTreeSet::new);
+        self.report_on(only, without, within).await.0
+    }
+
+    /// Reports on everything, or `only` on the registry and some other owners. Also returns all
+    /// owners that are not safe.
+    async fn report_on(
+        &self,
+        only: Option<BTreeSet<Owner>>,
+        without: Option<NodeId>,
+        within: Duration,
+    ) -> (Report, BTreeSet<Owner>) {
         let (begun, mut status) = (self.parts.clock.now(), self.parts.status.borrow().clone());
         status.addresses.retain(|node, _| Some(*node) != without);
         let mut goal = self.goal(&status);
         goal.excluded.extend(without);
-        let mut survey = self.survey(scope, &goal).await;
+        let mut survey = self.survey(only, &goal).await;
         survey.timeout = survey.timeout.min(within);
         let mut items = BTreeMap::<Owner, Item>::new();
         while let Some(batch) = survey.next().await {
@@ -92,14 +106,18 @@ impl Artifacts {
                 break;
             }
         }
+
         let mut items: Vec<Item> = items.into_values().collect();
+        let at_risk = items.iter().filter(|item| item.condition != Condition::Safe);
+        let at_risk = BTreeSet::from_iter(at_risk.map(|item| item.owner.clone()));
         let count = |least| items.iter().filter(|item| item.condition >= least).count() as u64;
-        let (missing, unsafe_count) = (count(Condition::Missing), count(Condition::OneRegion));
+        let missing = count(Condition::Missing);
+        let short = at_risk.len() as u64 - missing;
         items.sort_by_key(|item| Reverse(item.condition));
         let mut others = 0..NAMES_MAX;
         items.retain(|item| item.owner.is_registered() || others.next().is_some());
         let (silent, is_complete) = (&survey.silent() - &goal.excluded, survey.left.is_empty());
-        Report { items, short: unsafe_count - missing, missing, silent, is_complete }
+        (Report { items, short, missing, silent, is_complete, ..Report::default() }, at_risk)
     }
 
     /// Returns the leader's latest report; `None` on other nodes.
@@ -108,23 +126,43 @@ impl Artifacts {
     }
 
     /// Keeps [`Artifacts::last_report`] up to date. Never returns.
+    ///
+    /// | Event | What the leader checks |
+    /// |---|---|
+    /// | It is elected, or a member or a label changes, or a member fails or returns | Everything |
+    /// | The collection interval has passed | Everything |
+    /// | Something was unsafe, and [`REPEAT_MIN`] has passed | That, and the registry |
     pub(crate) async fn run_reports(&self) {
-        let (clock, mut due, mut seen) = (&self.parts.clock, Duration::ZERO, None);
+        let clock = &self.parts.clock;
+        let (mut seen, mut at_risk) = (None, BTreeSet::new());
+        let [mut surveyed_at, mut survey_due, mut recheck_due] = [Duration::ZERO; 3];
         loop {
             clock.sleep(crate::repair::CHECK_EVERY).await;
             let status = self.parts.status.borrow().clone();
-            let now = status.is_leader.then(|| (self.goal(&status), self.unresponsive()));
-            if now.is_none() {
+            if !status.is_leader {
                 (*self.last_report.lock(), seen) = (None, None);
-            } else if (now != seen || clock.now() >= due) && status.follows_closely() {
-                let begun = clock.now();
-                let report = self.report(Scope::All, None, Duration::MAX).await;
-                let soon = REPEAT_MIN.max(clock.now().saturating_sub(begun) * 10);
-                let is_safe = report.short + report.missing == 0;
-                due = clock.now()
-                    + if is_safe { soon.max(self.settings.collect_every) } else { soon };
-                (*self.last_report.lock(), seen) = (Some(Arc::new(report)), now);
+                continue;
             }
+
+            let (conditions, begun) =
+                (Some((self.goal(&status), self.unresponsive())), clock.now());
+            let is_survey = conditions != seen || begun >= survey_due;
+            let is_recheck = !at_risk.is_empty() && begun >= recheck_due;
+            if !(is_survey || is_recheck) || !status.follows_closely() {
+                continue;
+            }
+
+            let only = (!is_survey).then_some(at_risk);
+            let report;
+            (report, at_risk) = self.report_on(only, None, Duration::MAX).await;
+            let pause = REPEAT_MIN.max(clock.now().saturating_sub(begun) * 10);
+            recheck_due = clock.now() + pause;
+            if is_survey {
+                surveyed_at = begun;
+                survey_due = clock.now() + pause.max(self.settings.collect_every);
+            }
+            *self.last_report.lock() = Some(Arc::new(Report { surveyed_at, ..report }));
+            seen = conditions;
         }
     }
 }

@@ -4,7 +4,7 @@
 //! copies. A healthy cluster so checks each copy once, whatever its size.
 
 use super::service::DIGESTS_MAX;
-use super::{Care, Need, Scope, needs};
+use super::{Care, Need, Owner, needs};
 use crate::Artifacts;
 use crate::copies::Goal;
 use crate::models::blocking;
@@ -28,8 +28,13 @@ pub(crate) struct Survey<'a> {
 }
 
 impl Artifacts {
-    /// Prepares a survey of what a permanent node must hold.
-    pub(crate) async fn survey<'a>(&'a self, scope: Scope, goal: &'a Goal) -> Survey<'a> {
+    /// Prepares a survey of what a permanent node must hold: of everything, or `only` of the
+    /// registry and some other owners.
+    pub(crate) async fn survey<'a>(
+        &'a self,
+        only: Option<BTreeSet<Owner>>,
+        goal: &'a Goal,
+    ) -> Survey<'a> {
         let (state, status) = (self.state(), self.parts.status.borrow().clone());
         let members: BTreeSet<_> = status.addresses.keys().copied().chain([status.node]).collect();
         let mut silent = &self.unresponsive() & &members;
@@ -43,9 +48,9 @@ impl Artifacts {
                 (need.care >= Care::Held && (has_files || !is_file))
                     && (seen.insert((is_file, need.digest)) || need.owner.is_registered())
             };
-            let mut left: Vec<Need> = match scope {
-                Scope::Registered => needs::registered(&state).filter(is_wanted).collect(),
-                Scope::All => needs(&state).filter(is_wanted).collect(),
+            let mut left: Vec<Need> = match &only {
+                Some(owners) => needs::of_owners(&state, owners).filter(is_wanted).collect(),
+                None => needs(&state).filter(is_wanted).collect(),
             };
             left.sort_by_key(|need| need.file.is_none());
             left.into()

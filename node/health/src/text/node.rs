@@ -344,6 +344,7 @@ message_catalog! {
     pub copies_of_jobs(missing, short) =
         "images and files of jobs: {missing} missing, {short} with too few copies or in one region";
     pub copies_not_counted(nodes) = "unresponsive nodes, which may have copies: {nodes}";
+    pub copies_checked_ago(seconds) = "the leader checked all copies {seconds} s ago";
     pub copies_unchecked() = "the time ran out before all copies were checked";
     pub copies_need_upgrade(nodes) =
         "the copies cannot be counted, because these nodes run an older release: {nodes}";

@@ -56,10 +56,17 @@ async fn list(
     let wants =
         |status: &str| query.get("status").is_none_or(|it| it.split(',').any(|it| it == status));
 
+    let (offset, limit) = (query.number("offset").unwrap_or(0), query.number::<usize>("limit"));
+
     // The queue first, because a prompt moves from there to the history.
-    let mut jobs = Vec::new();
+    let (mut jobs, mut omitted) = (Vec::new(), 0);
     if UNFINISHED.into_iter().any(wants) {
-        let queue = comfy.read_prompt_queue(&context, &place.pool).await?;
+        let page_end = limit.unwrap_or(usize::MAX).saturating_add(offset);
+        let queue = comfy.read_prompt_queue_ends(&context, &place.pool, page_end).await?;
+        // Only a prompt with its graph has a workflow id.
+        if wants("pending") && query.get("workflow_id").is_none() {
+            omitted = queue.omitted();
+        }
         jobs.extend(queue.unfinished_running().iter().map(|it| summary(it, "in_progress")));
         jobs.extend(queue.pending.iter().map(|it| summary(it, "pending")));
     }
@@ -84,8 +91,7 @@ async fn list(
         jobs.reverse();
     }
 
-    let (total, offset, limit) =
-        (jobs.len(), query.number("offset").unwrap_or(0), query.number("limit"));
+    let total = jobs.len() + omitted;
     let jobs = Vec::from_iter(jobs.into_iter().skip(offset).take(limit.unwrap_or(usize::MAX)));
     let has_more = offset + jobs.len() < total;
     let pagination =

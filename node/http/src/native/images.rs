@@ -105,7 +105,7 @@ async fn bytes(
 ) -> Answer {
     http.take_room(&open, http.gateway.results.artifact_bytes(&digest).await).await?;
     if query.get("as").is_none() {
-        return serve_file(&http, &call, &query, &digest).await;
+        return serve_file(&http, &call, &query, &digest, None).await;
     }
     if query.get("format").or(query.get("quality")).or(query.get("thumbnail")).is_some() {
         return Err(invalid("as", "a mask is a PNG; leave out format, quality and thumbnail"));
@@ -115,12 +115,33 @@ async fn bytes(
     serve_converted(&call, format!("{digest}-mask"), "image/png", convert).await
 }
 
-/// Serves a file as it is stored, or the conversion of an image that the query asks for.
-async fn serve_file(http: &HttpState, call: &HttpRequest, query: &Query, digest: &str) -> Answer {
-    let side = thumbnail_side(query)?;
-    // Reading it checks that the caller may see it.
-    let bytes = http.picture(call, digest).await?;
-    let media_type = media_type(http, digest, &bytes);
+/// Serves a file as it is stored, or the conversion of an image that the query asks for. It reads
+/// the file only if the response, the file's type or the caller's access depends on its bytes.
+async fn serve_file(
+    http: &HttpState,
+    call: &HttpRequest,
+    query: &Query,
+    digest: &str,
+    job: Option<&wire::Job>,
+) -> Answer {
+    let (side, results) = (thumbnail_side(query)?, &http.gateway.results);
+    let visible = results.visible_file(&call.context(), digest, job).await?;
+    let (media_type, known) = match visible.and(listed_type(http, digest, job)) {
+        Some(media_type) => (media_type, None),
+        None => {
+            // Reading it checks that the caller may see it.
+            let bytes = http.picture(call, digest).await?;
+            let sniffed = || media::media_type(&bytes).to_owned();
+            (listed_type(http, digest, job).unwrap_or_else(sniffed), Some(bytes))
+        }
+    };
+    let read = async {
+        match known {
+            Some(bytes) => Ok(bytes),
+            None => http.picture(call, digest).await,
+        }
+    };
+
     let is_as_stored = |format: &Format| match format {
         Format::Jpeg(_) if query.get("quality").is_some() => false,
         _ => format.media_type() == media_type,
@@ -130,19 +151,25 @@ async fn serve_file(http: &HttpState, call: &HttpRequest, query: &Query, digest:
         let text = file_not_convertible(media_type);
         return Err(Problem::new(StatusCode::BAD_REQUEST, "invalid_argument", text));
     }
+
     if let Some(side) = side {
-        let convert = async { Ok(http.gateway.inputs.thumbnail(bytes, side).await?) };
+        let make = async { Ok(http.gateway.inputs.thumbnail(read.await?, side).await?) };
+        let thumbnail = async {
+            match visible {
+                Some(file) => results.cached_thumbnail(file, side, make).await,
+                None => make.await,
+            }
+        };
         let tag = format!("{digest}-thumbnail-{side}");
-        return serve_converted(call, tag, "image/jpeg", convert).await;
+        return serve_converted(call, tag, "image/jpeg", Box::pin(thumbnail)).await;
     }
     let Some(format) = format else {
-        let entity = Entity { bytes, media_type, tag: digest.to_owned() };
-        return Ok(artifact::serve(entity, &call.headers));
+        return serve_converted(call, digest.to_owned(), &media_type, read).await;
     };
     let convert = async {
         match format {
-            Format::Png => Ok(http.gateway.inputs.as_png(bytes).await?),
-            _ => format.of(http, bytes, None).await,
+            Format::Png => Ok(http.gateway.inputs.as_png(read.await?).await?),
+            _ => format.of(http, read.await?, None).await,
         }
     };
     serve_converted(call, format!("{digest}-{}", format.label()), format.media_type(), convert)
@@ -189,14 +216,30 @@ async fn image(
     // A workflow's files have ComfyUI's own metadata, and only a PNG takes the text.
     let is_plain_image = found.workflow.is_none() && named.media_type == "image/png";
     if !is_plain_image || thumbnail_side(&query)?.is_some() {
-        return serve_file(&http, &call, &query, &named.digest).await;
+        return serve_file(&http, &call, &query, &named.digest, Some(&found)).await;
     }
-    let bytes = http.picture(&call, &named.digest).await?;
-    let text = http.gateway.jobs.image_parameters(&found, at, &bytes);
+
     // The text follows from the job, so the two digests name these bytes.
-    let tag = format!("{}-{}-{}", named.digest, digits(text.as_bytes()), format.label());
-    let convert = format.of(&http, bytes, Some(&text));
-    let mut response = serve_converted(&call, tag, format.media_type(), convert).await?;
+    let text_and_tag = |png: &[u8]| {
+        let text = http.gateway.jobs.image_parameters(&found, at, png);
+        let tag = format!("{}-{}-{}", named.digest, digits(text.as_bytes()), format.label());
+        (text, tag)
+    };
+    // Without the image, the text has the job's size. If that is wrong, no client has this tag.
+    let (_, likely_tag) = text_and_tag(&[]);
+    let mut response = match artifact::not_modified(&likely_tag, format.media_type(), &call.headers)
+    {
+        Some(response) => {
+            http.gateway.results.visible_file(&call.context(), &named.digest, Some(&found)).await?;
+            response
+        }
+        None => {
+            let bytes = http.picture(&call, &named.digest).await?;
+            let (text, tag) = text_and_tag(&bytes);
+            let convert = format.of(&http, bytes, Some(&text));
+            serve_converted(&call, tag, format.media_type(), convert).await?
+        }
+    };
     tell_job(&http, &found, response.headers_mut());
     Ok(response)
 }
@@ -215,12 +258,11 @@ pub(super) async fn job_with_files(
     }
 }
 
-/// Returns the type that a job gives a file, or else that of its bytes. Neither is one that a
-/// browser would run.
-fn media_type(http: &HttpState, digest: &str, bytes: &[u8]) -> String {
-    let is_listed = |it: &String| media::extension(it) != media::extension(media::UNKNOWN);
-    let named = http.gateway.jobs.media_type(digest).filter(is_listed);
-    named.unwrap_or_else(|| media::media_type(bytes).to_owned())
+/// Returns the type that a job gives a file, unless a browser might run that.
+fn listed_type(http: &HttpState, digest: &str, job: Option<&wire::Job>) -> Option<String> {
+    let of_job = || job?.artifacts.iter().find(|it| it.digest == digest);
+    let named = http.gateway.jobs.media_type(digest).or_else(|| Some(of_job()?.media_type.clone()));
+    named.filter(|it| media::extension(it) != media::extension(media::UNKNOWN))
 }
 
 /// Returns the longer side of the thumbnail that a query asks for.

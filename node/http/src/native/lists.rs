@@ -43,6 +43,11 @@ pub(super) fn routes() -> Vec<Route> {
             .query("limit", range(0, 1_000).about("Jobs per page; by default, or if 0, 100"))
             .query("phase", array(phases).about("Comma-separated or repeated; leased is running"))
             .query("node", node.about("Only jobs that this node runs or ran last"))
+            .query(
+                "count",
+                boolean()
+                    .about("If false, a filtered list is faster, but its total may be too low"),
+            )
             .query("served_model", string().about("Lists the requests to this model instead"))
             .returns(schema_of::<Jobs>),
         page(get("/api/v1/kept", kept))
@@ -65,7 +70,10 @@ async fn jobs(State(http): State<HttpState>, call: HttpRequest, query: Query) ->
     let served_model = query.get("served_model").unwrap_or_default().to_owned();
     let pool = query.get("pool").unwrap_or_default().to_owned();
     let request = wire::ListJobsRequest { phases, limit, after, served_model, pool };
-    let filter = JobFilter::new(filled(query.get("tenant")), node, filled(query.get("search")));
+    let mut filter = JobFilter::new(filled(query.get("tenant")), node, filled(query.get("search")));
+    if query.get("count").is_some() && !query.says("count") {
+        filter = filter.without_count();
+    }
     let listed = http.gateway.jobs.search_jobs(&call.read_context(&query), request, filter).await?;
     Ok(ok(&Jobs::new(&listed.into_inner(), &http.links(&call.identity))))
 }

@@ -16,25 +16,16 @@ impl Metrics {
         scrape: &mut Scrape,
         &Observed { state, raft, .. }: &Observed<'_>,
     ) {
-        let mut count = 0_u64;
-        let mut bytes = 0_u64;
-        for digest in state.artifact_digests() {
-            if let Some(artifact) = state.artifact_holders(digest)
-                && artifact.holders.contains(&raft.node)
-            {
-                count += 1;
-                bytes += artifact.bytes;
-            }
-        }
+        let holding = state.holding_of(raft.node);
         scrape.gauge(
             "artifacts",
             "Result images whose jobs list this node as a holder; excludes copies from a restore or a later fetch",
-            count,
+            holding.files,
         );
         scrape.gauge(
             "artifact_bytes",
             "Size of the result images whose jobs list this node as a holder",
-            bytes,
+            holding.bytes,
         );
         scrape.add(
             "artifacts_corrupt",

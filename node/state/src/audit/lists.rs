@@ -3,6 +3,7 @@
 use super::{Invariant, Violation, ensure};
 use crate::job::{Job, JobId, Phase};
 use crate::lists::{Key, Order, PhaseKind, Pool, Queue};
+use crate::results::{Holdings, KeptJobs};
 use crate::state::State;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -35,6 +36,8 @@ pub(super) fn check(state: &State) -> Result<(), Violation> {
     ensure(listed == expected, Invariant::S7, || {
         format!("the lists of jobs have {listed} entries, expected {expected}")
     })?;
+    let are_indexed = state.holdings == Holdings::of(state) && state.kept == KeptJobs::of(state);
+    ensure(are_indexed, Invariant::S7, || "the results are indexed wrongly".to_owned())?;
     check_ranks(state)
 }
 

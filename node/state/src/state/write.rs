@@ -7,6 +7,7 @@ use crate::limits;
 use crate::lists::Lists;
 use crate::queue::Group;
 use crate::reply::LogIndex;
+use crate::results::{Holdings, KeptJobs};
 use crate::roster::NodeId;
 use crate::webhooks::Webhook;
 use bytes::Bytes;
@@ -69,6 +70,8 @@ impl State {
         }
         self.lists = Lists::of(&jobs, &self.webhooks);
         self.jobs.extend(jobs.into_iter().map(|job| (job.id(), job)));
+        self.holdings = Holdings::of(self);
+        self.kept = KeptJobs::of(self);
     }
 
     /// Lets a job share the texts that it has in common with others: a million jobs have few
@@ -185,9 +188,7 @@ impl State {
                 let ended = self.ended.of_mut(phase).expect("the phase is terminal");
                 ended.insert((job.finished, job.id()));
                 self.backlog.extend(job.awaits_archiving().then(|| (job.finished, job.id())));
-                for artifact in &job.artifacts {
-                    self.artifacts.insert((artifact.digest, job.id()));
-                }
+                self.index_results(job);
                 return;
             }
         }
@@ -232,10 +233,7 @@ impl State {
                 if job.awaits_archiving() {
                     self.backlog.remove(&(job.finished, job.id()));
                 }
-                for artifact in &job.artifacts {
-                    // Absent for a digest that the job names twice.
-                    self.artifacts.remove(&(artifact.digest, job.id()));
-                }
+                self.unindex_results(job);
             }
         }
         if job.submit.deadline_ms > 0 {

@@ -106,7 +106,9 @@ it("a search reaches the last page of the kept jobs", async () => {
     ...jobs(500, 2, { archive: "archived" }),
     finishedJob(1, { archive: "archived", prompt: "A Fox" }),
   ];
-  expect(shown(await open("kept", 0, "fOX"))).toEqual(["1"]);
+  const library = await open("kept", 0, "fOX");
+  while (library.isPaused.value) await library.searchOlder();
+  expect(shown(library)).toEqual(["1"]);
 });
 
 it("a search finds a kept workflow by its summary", async () => {
@@ -134,4 +136,21 @@ it("memory stays bounded while new jobs arrive", async () => {
   await library.poll();
   expect([library.live.isFull, shown(library)[0]]).toEqual([true, "6000"]);
   expect(shown(library).length).toBeLessThanOrEqual(IMAGES_MAX + 200 * 16);
+});
+
+it("a search reads three pages of the bucket for each action, and the next word reuses them", async () => {
+  [live, kept] = [[], jobs(1_000, 1, { archive: "archived" })];
+  const library = await open("all", 0, "zebra");
+  await library.poll();
+  expect(listKept).toHaveBeenCalledTimes(3);
+  expect(library.isPaused.value).toBe(true);
+
+  await library.searchOlder();
+  expect(listKept).toHaveBeenCalledTimes(6);
+
+  const next = new Library("all", "giraffe", signal(true), library.kept);
+  await next.show(0, 40);
+  expect(next.kept.jobs).toHaveLength(450);
+  await next.loadAll(() => true);
+  expect(next.isPaused.value).toBe(false);
 });

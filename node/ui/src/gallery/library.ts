@@ -18,6 +18,8 @@ const POLL_JOBS = 20;
 const LOOKAHEAD_IMAGES = 60;
 /** Visible jobs are read again at this age, since another client may have kept them. */
 const STALE_MS = 30_000;
+/** Pages of kept jobs that a search reads for one action. Each job may take a request to the bucket. */
+const SEARCH_PAGES = 3;
 
 export class Library {
   readonly live = new Feed({
@@ -25,13 +27,17 @@ export class Library {
     pageJobs: 200,
     onGone: (entries) => this.noteGone(entries),
   });
-  readonly kept = new Feed({ list: listKept, pageJobs: 50 });
+  /** Pages of kept jobs that a search may still read. */
+  private readonly searchPages = signal(SEARCH_PAGES);
   /** Kept jobs that left `live`. They stay listed even if `kept` has not seen them. */
   private readonly purged = signal<Entry[]>([]);
   private readonly entries = computed(() => this.merge());
   readonly tiles = computed(() => this.entries.value.flatMap(({ job }) => tilesOf(job)));
   readonly hasMore = computed(() => this.sources.some((feed) => feed.canLoad));
+  /** Whether a search waits for `searchOlder`. */
+  readonly isPaused = computed(() => this.searchPages.value === 0 && this.kept.canLoad);
   private range = { start: 0, end: 0 };
+  private furthestStart = 0;
   private readonly polling = new Set<Feed>();
   private deletionSeenAt = -Infinity;
   private keptDueAt = performance.now() + STALE_MS;
@@ -42,12 +48,24 @@ export class Library {
     readonly view: View,
     readonly search: string,
     private readonly hasStorage: ReadonlySignal<boolean>,
+    /** It is filtered here, so one search can take over what another has loaded. */
+    readonly kept = new Feed({ list: listKept, pageJobs: 50 }),
   ) {}
 
   /** Sets the range of visible tiles, and loads what it needs. */
   async show(start: number, end: number): Promise<void> {
+    if (start > this.furthestStart) {
+      this.furthestStart = start;
+      this.searchPages.value = SEARCH_PAGES;
+    }
     this.range = { start, end };
-    await Promise.all(this.sources.map((feed) => feed.loadWhile(() => this.needsMore(feed))));
+    await Promise.all(this.sources.map((feed) => this.fill(feed)));
+  }
+
+  /** Continues a search in older kept jobs. */
+  searchOlder(): Promise<void> {
+    this.searchPages.value = SEARCH_PAGES;
+    return this.kept.loadWhile(() => this.takePage(this.kept));
   }
 
   /** Stops loading pages for the visible range. */
@@ -67,7 +85,7 @@ export class Library {
       if (this.polling.has(feed) || (feed.next.value === undefined && feed.canLoad)) return;
       this.polling.add(feed);
       await (feed === this.live ? this.pollLive() : this.pollKept());
-      await feed.loadWhile(() => this.needsMore(feed));
+      await this.fill(feed);
       this.polling.delete(feed);
     };
     await Promise.all(this.sources.map(pollFeed));
@@ -122,6 +140,18 @@ export class Library {
     return shown.sort((a, b) => newestFirst(a.job, b.job));
   }
 
+  private fill(feed: Feed): Promise<void> {
+    return feed.loadWhile(() => this.needsMore(feed) && this.takePage(feed));
+  }
+
+  /** Counts a page against the limit of a search in the bucket, and returns whether it is allowed. */
+  private takePage(feed: Feed): boolean {
+    if (feed !== this.kept || !this.search || !this.hasStorage.value) return true;
+    if (this.searchPages.value === 0) return false;
+    this.searchPages.value -= 1;
+    return true;
+  }
+
   private needsMore(feed: Feed): boolean {
     if (this.range.end === 0) return false;
     const needed = this.tiles.value[this.range.end + LOOKAHEAD_IMAGES]?.job;
@@ -147,14 +177,15 @@ export class Library {
     await live.refresh(Infinity, Infinity, POLL_JOBS);
     if (live.error.value) return;
     // The first page does not explain the new total, so a job further down was deleted.
-    if (live.total - live.entries.value.length !== expected) this.deletionSeenAt = now;
+    const isUnexplained = live.total - live.entries.value.length !== expected;
+    if (isUnexplained && !this.search) this.deletionSeenAt = now;
     this.liveTotal = live.total;
     const staleAt = Math.max(this.deletionSeenAt, now - STALE_MS);
     const { entries, newestMs, oldestMs } = this.visible(live);
     if (entries.some(({ job, readAt }) => readAt < (this.isArchiving(job) ? now : staleAt))) {
       await live.refresh(newestMs, oldestMs);
     }
-    await this.recount();
+    if (!this.search) await this.recount();
   }
 
   /** Removes deleted jobs that are off screen. Expired ones are last, so it looks there first. */

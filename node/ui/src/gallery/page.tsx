@@ -34,6 +34,13 @@ export function GalleryPage() {
       <p class="empty" role="status">
         {endText()}
       </p>
+      {current.isPaused.value && (
+        <p class="empty">
+          <button type="button" onClick={() => void current.searchOlder()}>
+            {t.value.gallerySearchOlder}
+          </button>
+        </p>
+      )}
       <Actions>
         <Problems />
       </Actions>
@@ -100,7 +107,8 @@ function Problems() {
 }
 
 function endText(): string {
-  const { tiles, hasMore, search, view, live, kept } = library.value;
+  const { tiles, hasMore, isPaused, search, view, live, kept } = library.value;
+  if (isPaused.value) return t.value.gallerySearchPaused;
   if (hasMore.value) return t.value.loading;
   if (tiles.value.length > 0 || live.error.value || kept.error.value) return "";
   if (search) return t.value.galleryNoMatch;

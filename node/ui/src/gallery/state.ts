@@ -23,7 +23,14 @@ export function setFilter(view: View, search: string): void {
   if (view === library.value.view && search === library.value.search) return;
   batch(() => {
     select([]);
-    library.value = new Library(view, search, hasStorage);
+    const isNewWord = search && library.value.search;
+    library.value.hide();
+    library.value = new Library(
+      view,
+      search,
+      hasStorage,
+      isNewWord ? library.value.kept : undefined,
+    );
   });
 }
 

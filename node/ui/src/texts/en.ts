@@ -198,6 +198,8 @@ export const en = {
   // Pictures.
   galleryTitle: "Gallery",
   galleryNone: "No images yet.",
+  gallerySearchPaused: "Older starred images have not been searched yet.",
+  gallerySearchOlder: "Search older",
   galleryNoMatch: "No prompt matches.",
   search: "Search prompts",
   openPicture: (prompt: string) => `Enlarge “${prompt}”`,

@@ -257,6 +257,8 @@ export const zh: Texts = {
 
   galleryTitle: "图库",
   galleryNone: "还没有图片。",
+  gallerySearchPaused: "尚未搜索更早的收藏图片。",
+  gallerySearchOlder: "搜索更早的图片",
   galleryNoMatch: "没有匹配的提示词。",
   search: "搜索提示词",
   openPicture: (prompt) => `放大“${prompt}”`,

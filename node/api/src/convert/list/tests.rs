@@ -1,20 +1,26 @@
 //! The order, the totals and the cost of pages.
 
 use super::*;
+use crate::jobs::filter::VISITED;
+use crate::jobs::searches::Searches;
 use atelier_state::auth::{ApiKey, Role};
 use atelier_state::{
     ArtifactRef, Assign, Cancel, Command, Complete, Digest, Fail, NodeId, RaiseFeatures,
     RegisterNode, Reply, Submit,
 };
-use std::cell::Cell;
-use std::cmp::Reverse;
-
-thread_local! {
-    /// Jobs that this thread's lists have looked at.
-    pub(super) static VISITED: Cell<usize> = const { Cell::new(0) };
-}
+use std::time::Duration;
 
 const LIMIT: usize = 10;
+
+pub(crate) fn list_jobs(
+    state: &State,
+    identity: &Identity,
+    request: &wire::ListJobsRequest,
+    filter: &JobFilter,
+) -> Result<wire::ListJobsReply, Invalid> {
+    let find = |search: &Search| Searches::default().find(state, search, Duration::ZERO);
+    super::list_jobs(state, identity, request, filter, find)
+}
 
 fn apply(state: &mut State, command: &Command) -> Reply {
     let reply = state.apply(LogIndex(state.applied().0 + 1), command);
@@ -129,4 +135,50 @@ fn a_cursor_has_no_total_while_older_nodes_may_read_it() {
     let page = list_jobs(&state, &Identity::Node, &request, &filter).expect("valid");
     assert!(page.next.parse::<u64>().is_ok(), "{}", page.next);
     list_all(&state, &Identity::Node, &[], &filter);
+}
+
+#[test]
+fn a_repeated_search_is_exact_and_visits_only_the_changed_jobs() {
+    let (mut state, searches) = (mixed(features::RECORDED_FACTS), Searches::default());
+    let request = wire::ListJobsRequest { limit: LIMIT as u32, ..Default::default() };
+    let filters = [2, 9].map(|node| JobFilter::new(None, Some(node), None));
+    let repeat = |state: &State, filter| {
+        let find = |search: &Search| searches.find(state, search, Duration::ZERO);
+        super::list_jobs(state, &Identity::Node, &request, filter, find).expect("valid")
+    };
+    filters.iter().for_each(|filter| drop(repeat(&state, filter)));
+
+    let queued = Vec::from_iter(state.queued().map(|(id, _)| *id));
+    let finished = Vec::from_iter(state.failed().map(|(id, job)| (*id, job.accepted)));
+    for (job, deleted) in queued.into_iter().zip(finished) {
+        let assign = Assign { job, node: NodeId(2), incarnation: 1 };
+        let Reply::Assigned { token } = apply(&mut state, &Command::Assign(assign)) else {
+            panic!()
+        };
+        let fail = Fail { job, token, error: "broken".into(), permanent: true, finished_ms: 1 };
+        apply(&mut state, &Command::Fail(fail));
+        apply(&mut state, &Command::Delete(vec![deleted]));
+
+        for filter in &filters {
+            let expected = list_jobs(&state, &Identity::Node, &request, filter).expect("valid");
+            VISITED.set(0);
+            assert_eq!(repeat(&state, filter), expected);
+            assert!(VISITED.get() <= 3, "{} jobs were visited", VISITED.get());
+        }
+    }
+}
+
+#[test]
+fn a_list_without_a_count_stops_at_the_end_of_its_page() {
+    let (state, filter) = (mixed(features::CAUSES), JobFilter::new(None, Some(2), None));
+    let phases = vec![wire::Phase::Succeeded.into()];
+    let request = wire::ListJobsRequest { phases, limit: LIMIT as u32, ..Default::default() };
+    let counted = list_jobs(&state, &Identity::Node, &request, &filter).expect("valid");
+
+    VISITED.set(0);
+    let page =
+        list_jobs(&state, &Identity::Node, &request, &filter.without_count()).expect("valid");
+
+    assert_eq!(page.jobs, counted.jobs);
+    assert!(!page.next.is_empty() && VISITED.get() < 4 * LIMIT, "{}", VISITED.get());
 }

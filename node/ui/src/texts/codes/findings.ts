@@ -248,6 +248,7 @@ export const findings: Record<string, string> = {
   copies_held_by: "存储于节点 {nodes}",
   copies_of_jobs: "任务的图片和文件：{missing} 项缺失，{short} 项副本不足或只存于一个区域",
   copies_not_counted: "以下节点没有响应，可能存有副本：{nodes}",
+  copies_checked_ago: "领导者在 {seconds} 秒前检查过所有副本",
   copies_unchecked: "时间已到，尚未检查完所有副本",
   copies_need_upgrade: "无法统计副本，因为以下节点仍在运行旧版本：{nodes}",
   fix_copies_upgrade: "请先完成升级，再运行 `atelier doctor`",
