@@ -24,9 +24,9 @@ const LIST_WAIT: Duration = Duration::from_secs(20);
 #[derive(Debug, clap::Args)]
 #[command(group(clap::ArgGroup::new("scope").required(true).multiple(true)))]
 pub(crate) struct EraseArgs {
-    /// Erase this job, even if it is running or kept
+    /// Erase this job, even if it is running or kept; repeat it to erase many at the cost of one
     #[arg(long, value_name = "ID", group = "scope")]
-    job: Option<JobId>,
+    job: Vec<JobId>,
     /// Erase all jobs and uploads of this tenant; with --job, only that job of this tenant
     #[arg(long, group = "scope", value_parser = NonEmptyStringValueParser::new())]
     tenant: Option<String>,
@@ -44,7 +44,7 @@ pub(crate) struct EraseArgs {
 }
 
 /// A backup that may still hold what was erased.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub(crate) struct RemainingBackup {
     place: String,
     made_ms: u64,
@@ -53,36 +53,42 @@ pub(crate) struct RemainingBackup {
 
 pub(crate) async fn run(context: &Context, args: EraseArgs) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
-    let scope = client.plan_erasure(args.tenant.as_deref(), args.job).await?;
-    if (scope.jobs, scope.kept_jobs, scope.named_files) == (0, Some(0), 0) {
-        note("warning: no such job was found; check the spelling, unless it was deleted earlier");
-    }
-    if scope.shares_kept_jobs {
-        note(
-            "warning: this cluster was restored, so it also erases what its original has kept; \
-             do not erase in a copy while the original still uses the same storage",
-        );
-    }
+    let scopes = plan(&client, &args).await?;
     if args.dry_run {
         note("dry run: nothing was changed");
-        return report(context, &scope, "would erase", Outcome::Planned).await;
+        return report(context, scopes.iter().map(|scope| (scope, Outcome::Planned))).await;
     }
     if !args.yes {
-        note(&format!("this permanently erases {}", describe(&scope)));
-        let word = scope.job.map_or(scope.tenant.clone(), |job| job.to_string());
+        for scope in &scopes {
+            note(&format!("this permanently erases {}", describe(scope)));
+        }
+        let word = match &scopes[..] {
+            [scope] => scope.job.map_or(scope.tenant.clone(), |job| job.to_string()),
+            _ => format!("{} jobs", scopes.len()),
+        };
         confirm(&word, "to erase it", "nothing was erased").await?;
     }
 
-    client.erase(&scope, &Author { who: who(), why: args.reason, at_ms: 0 }).await?;
+    let author = Author { who: who(), why: args.reason, at_ms: 0 };
     let continues = "the erasure continues by itself; `atelier doctor` reports it if it stalls";
+    for (begun, scope) in scopes.iter().enumerate() {
+        client.erase(scope, &author).await.map_err(|error| match begun {
+            0 => Failure::from(error),
+            _ => Failure::from(error).hint(format!("the first {begun} erasures have begun")),
+        })?;
+    }
     context.say_on_interrupt(continues.to_owned());
-    let timeout = context.connection.timeout.unwrap_or(WAIT);
-    let waited = wait(&client, &scope, timeout).await.map_err(|failure| failure.hint(continues))?;
-    let Some(progress) = waited else {
-        return report(context, &scope, "erased", Outcome::Complete).await;
-    };
 
-    report(context, &scope, "began to erase", Outcome::Pending).await?;
+    let deadline = Instant::now() + context.connection.timeout.unwrap_or(WAIT);
+    let (mut outcomes, mut pending) = (Vec::new(), None);
+    for scope in &scopes {
+        let progress = wait(&client, scope, deadline).await.map_err(|it| it.hint(continues))?;
+        outcomes.push(if progress.is_some() { Outcome::Pending } else { Outcome::Complete });
+        pending = pending.or(progress);
+    }
+    let exit = report(context, scopes.iter().zip(outcomes)).await?;
+    let Some(progress) = pending else { return Ok(exit) };
+
     let why = match progress.has_jobs {
         true => "the cluster is still deleting the jobs".to_owned(),
         false => format!(
@@ -93,13 +99,35 @@ pub(crate) async fn run(context: &Context, args: EraseArgs) -> Result<Exit, Fail
     Err(Failure::new(Exit::Partial, "the erasure is not complete yet").why([why]).hint(continues))
 }
 
-/// Returns `None` once the erasure is complete, or its progress at the timeout.
+/// Returns a scope for each job, or else the tenant's.
+async fn plan(client: &Client, args: &EraseArgs) -> Result<Vec<ErasureScope>, Failure> {
+    let jobs = args.job.iter().copied().map(Some).chain(args.job.is_empty().then_some(None));
+    let mut scopes = Vec::new();
+    for job in jobs {
+        let scope = client.plan_erasure(args.tenant.as_deref(), job).await?;
+        if (scope.jobs, scope.kept_jobs, scope.named_files) == (0, Some(0), 0) {
+            note(
+                "warning: no such job was found; check the spelling, unless it was deleted earlier",
+            );
+        }
+        scopes.push(scope);
+    }
+
+    if scopes.iter().any(|scope| scope.shares_kept_jobs) {
+        note(
+            "warning: this cluster was restored, so it also erases what its original has kept; \
+             do not erase in a copy while the original still uses the same storage",
+        );
+    }
+    Ok(scopes)
+}
+
+/// Returns `None` once the erasure is complete, or its progress at the deadline.
 async fn wait(
     client: &Client,
     scope: &ErasureScope,
-    timeout: Duration,
+    deadline: Instant,
 ) -> Result<Option<ErasureProgress>, Failure> {
-    let deadline = Instant::now() + timeout;
     loop {
         let progress = client.erasure_progress(scope).await?;
         if progress.is_none() || Instant::now() >= deadline {
@@ -120,9 +148,7 @@ pub(crate) enum Outcome {
 
 async fn report(
     context: &Context,
-    scope: &ErasureScope,
-    verb: &str,
-    outcome: Outcome,
+    erasures: impl Iterator<Item = (&ErasureScope, Outcome)>,
 ) -> Result<Exit, Failure> {
     let (backups, exit) = match gather_within(context, LIST_WAIT).await {
         Ok(listed) => listed,
@@ -139,26 +165,16 @@ async fn report(
     };
     let backups = Vec::from_iter(backups.into_iter().map(remaining));
 
+    let mut versioned = None;
+    for (scope, outcome) in erasures {
+        report_one(context, scope, outcome, &backups)?;
+        versioned = versioned.or(scope.versioned_storage.as_ref());
+    }
     if context.output.is_json() {
-        let ErasureScope { tenant, job, jobs, kept_jobs, named_files, versioned_storage, .. } =
-            scope.clone();
-        let job = job.map(|job| job.to_string());
-        let body = Body::Erasure {
-            outcome,
-            tenant,
-            job,
-            jobs,
-            kept_jobs,
-            named_files,
-            backups,
-            versioned_storage,
-        };
-        context.output.document(&Document::from(body))?;
         return Ok(exit);
     }
 
-    context.output.line(&format!("{verb} {}", describe(scope)))?;
-    if let Some(storage) = &scope.versioned_storage {
+    if let Some(storage) = versioned {
         note(&format!(
             "{storage} keeps old versions of deleted objects; kept jobs stay readable there until a \
              lifecycle rule expires noncurrent versions, or you delete those"
@@ -175,6 +191,35 @@ async fn report(
         context.output.table(&["made", "kept until", "place"], &rows)?;
     }
     Ok(exit)
+}
+
+fn report_one(
+    context: &Context,
+    scope: &ErasureScope,
+    outcome: Outcome,
+    backups: &[RemainingBackup],
+) -> Result<(), Failure> {
+    if !context.output.is_json() {
+        let verb = match outcome {
+            Outcome::Planned => "would erase",
+            Outcome::Pending => "began to erase",
+            Outcome::Complete => "erased",
+        };
+        return context.output.line(&format!("{verb} {}", describe(scope)));
+    }
+
+    let ErasureScope { tenant, job, jobs, kept_jobs, named_files, versioned_storage, .. } =
+        scope.clone();
+    context.output.document(&Document::from(Body::Erasure {
+        outcome,
+        tenant,
+        job: job.map(|job| job.to_string()),
+        jobs,
+        kept_jobs,
+        named_files,
+        backups: backups.to_vec(),
+        versioned_storage,
+    }))
 }
 
 fn describe(scope: &ErasureScope) -> String {

@@ -25,6 +25,7 @@ mod engines;
 mod entrance;
 mod expired_uploads;
 mod findings;
+mod growth;
 mod hub;
 mod identity;
 mod imports;

@@ -38,6 +38,12 @@ const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The further wait after a failure.
 const RETRY: Duration = Duration::from_secs(5);
+/// A scrub encodes the whole state. So it waits until no erasure has changed for as long as the
+/// last scrub took, within these bounds, and a series of erasures shares one.
+const QUIET_MIN: Duration = Duration::from_secs(1);
+const QUIET_MAX: Duration = Duration::from_secs(10);
+/// It waits at most so many times as long in all.
+const QUIET_PERIODS_MAX: u32 = 30;
 
 struct Eraser {
     view: ViewHandle,
@@ -57,6 +63,30 @@ struct Scrub {
     /// `None` once it is done. A retry keeps the index, since each new snapshot would make a slow
     /// follower begin again.
     through: Option<LogIndex>,
+    took: Duration,
+    /// The wait before the next one.
+    series: Option<Series>,
+}
+
+/// Erasures that follow each other closely.
+struct Series {
+    /// The last change of any erasure, and the number that this node can clear.
+    progress: (LogIndex, usize),
+    begun_at: Duration,
+    changed_at: Duration,
+}
+
+impl Scrub {
+    /// Notes the progress of a series, and returns whether a scrub may begin.
+    fn has_waited(&mut self, progress: (LogIndex, usize), now: Duration) -> bool {
+        let series = self.series.get_or_insert(Series { progress, begun_at: now, changed_at: now });
+        if series.progress != progress {
+            (series.progress, series.changed_at) = (progress, now);
+        }
+
+        let quiet = self.took.clamp(QUIET_MIN, QUIET_MAX);
+        now >= (series.changed_at + quiet).min(series.begun_at + quiet * QUIET_PERIODS_MAX)
+    }
 }
 
 impl Shared {
@@ -179,6 +209,16 @@ impl Eraser {
             }
         }
 
+        let needs_scrub = due
+            .iter()
+            .any(|(scope, it)| scrub.erasures.get(*scope) != Some(&last_secret(scope, it)));
+        let last_change = state.cluster().erasures.values().map(|it| it.changed).max();
+        let progress = (last_change.unwrap_or_default(), due.len());
+        if needs_scrub && !scrub.has_waited(progress, self.clock.now()) {
+            return Ok(());
+        }
+        scrub.series = None;
+
         let scopes = BTreeSet::from_iter(due.iter().map(|(scope, _)| (*scope).clone()));
         let sweep = self.artifacts.sweep(state, &scopes).await?;
         for (scope, files) in sweep.related {
@@ -186,15 +226,15 @@ impl Eraser {
             self.propose(Command::erase(&scope, ErasureStep::AddFiles(files))).await;
         }
 
-        if due.iter().any(|(scope, it)| scrub.erasures.get(*scope) != Some(&last_secret(scope, it)))
-        {
-            let erasures =
+        if needs_scrub {
+            scrub.erasures =
                 due.iter().map(|&(scope, it)| (scope.clone(), last_secret(scope, it))).collect();
-            *scrub = Scrub { erasures, through: Some(state.applied()) };
+            scrub.through = Some(state.applied());
         }
         if let Some(through) = scrub.through {
+            let begun = self.clock.now();
             self.upkeep.scrub(through).await?;
-            scrub.through = None;
+            (scrub.through, scrub.took) = (None, self.clock.now().saturating_sub(begun));
         }
 
         for (scope, erasure) in due {
@@ -234,4 +274,29 @@ fn named_only_for(state: &State, tenant: &Scope, erasure: &Erasure) -> Vec<Diges
 /// at any change.
 fn last_secret(scope: &Scope, erasure: &Erasure) -> LogIndex {
     if scope.job.is_some() { erasure.changed } else { erasure.begun }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the seconds at which scrubs begin, if an erasure arrives in each of the first rounds.
+    fn scrubs_of(erasures: u32) -> Vec<u64> {
+        let (mut scrub, mut scrubbed, mut begun_s) = (Scrub::default(), 0, Vec::new());
+        for round in 1..400 {
+            let arrived = round.min(erasures);
+            let progress = (LogIndex(arrived.into()), (arrived - scrubbed) as usize);
+            if arrived > scrubbed && scrub.has_waited(progress, PAUSE * round) {
+                (scrub.series, scrubbed) = (None, arrived);
+                begun_s.push((PAUSE * round).as_secs());
+            }
+        }
+        begun_s
+    }
+
+    #[test]
+    fn a_series_of_erasures_shares_scrubs_but_cannot_put_them_off() {
+        assert_eq!(scrubs_of(1), [1]);
+        assert_eq!(scrubs_of(100), [30, 51]);
+    }
 }
