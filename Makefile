@@ -236,7 +236,7 @@ bench-keys: ## Measure the cost of API keys, and the time that a revocation take
 bench-log: ## Measure entries per second of one log, of a plain file and of three Raft nodes.
 bench-models: ## Compare a model's transfer to two nodes with a plain copy; needs 4 x GB of disk: make bench-models GB=5
 bench-pool: setup ## Compare a ComfyUI server's throughput behind a pool and alone: make bench-pool PAIRS=3
-bench-queue: ## Compare the queue with etcd, RabbitMQ and NATS; writes its section of target/benchmarks.md.
+bench-queue: ## Compare the queue with etcd, RabbitMQ and NATS, or with another release: make bench-queue AGAINST=PATH/atelierd
 bench-served: ## Compare llama.cpp's throughput and first token through the cluster and directly: make bench-served STREAMS=8 PAIRS=5
 bench-storage: ## Measure the disk use, memory and restart time of one node's store after many jobs: make bench-storage JOBS=1000000
 bench-doors: bench-http

@@ -5,7 +5,8 @@
 //! result that others would have to store. Words in a prompt make it do otherwise.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use atelier_engine::port::{
@@ -13,6 +14,7 @@ use atelier_engine::port::{
 };
 use atelier_peer::config::{Config, Setting, Sources};
 use atelier_peer::peer::{Listeners, Outside, Peer, Signals};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::sync::{mpsc, watch};
@@ -23,6 +25,8 @@ const PICTURE: &[u8] = b"drawn at once";
 pub const FAILS: &str = "fails at once";
 /// A job with this in its prompt has a picture of its own: its parameters.
 pub const OWN: &str = "a picture of its own";
+/// A job with this in its prompt gets a PNG of 1.5 MB that no other job has.
+pub const LARGE: &str = "a large photograph";
 /// A job with this in its prompt takes [`PACE`].
 pub const SLEEPS: &str = "at an even pace";
 /// What a picture takes that is asked for so, whatever the machine does besides.
@@ -45,7 +49,11 @@ impl Engine for InstantEngine {
         let answer = if asked(FAILS) {
             Err(EngineError::Failed("as its prompt says".to_owned()))
         } else {
-            let data = if asked(OWN) { request.parameters.clone() } else { PICTURE.into() };
+            let data = match () {
+                () if asked(LARGE) => large_image(),
+                () if asked(OWN) => request.parameters.clone(),
+                () => PICTURE.into(),
+            };
             Ok(vec![Output {
                 image: 0,
                 media_type: "image/png".to_owned(),
@@ -65,6 +73,20 @@ impl Engine for InstantEngine {
     fn ready(&self) -> watch::Receiver<EngineState> {
         self.state.subscribe()
     }
+}
+
+/// Returns the same noise each time, with another text chunk.
+fn large_image() -> Bytes {
+    const SIDE: u32 = 704;
+    static COUNT: AtomicU64 = AtomicU64::new(0);
+    static NOISE: LazyLock<Bytes> = LazyLock::new(|| {
+        let mut noise = image::RgbImage::new(SIDE, SIDE);
+        blake3::Hasher::new().finalize_xof().fill(&mut noise);
+        atelier_imaging::to_png(&noise)
+    });
+
+    let number = COUNT.fetch_add(1, Ordering::Relaxed);
+    atelier_prompt::embed::in_png(&NOISE, &format!("{} {number}", std::process::id()))
 }
 
 /// The engine, for whoever measures it without a peer.

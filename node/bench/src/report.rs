@@ -111,3 +111,10 @@ pub fn syncs_per_second() -> f64 {
     }
     f64::from(count) / start.elapsed().as_secs_f64()
 }
+
+/// Returns a process's user and system time, which Linux reports in hundredths of a second.
+pub fn cpu_ms(pid: u32) -> f64 {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
+    let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ');
+    fields.skip(11).take(2).map(|ticks| ticks.parse::<f64>().expect("a number") * 10.0).sum()
+}

@@ -6,6 +6,7 @@
 //! is written.
 
 mod batch;
+mod growth;
 mod half_load;
 mod hour;
 mod pace;
@@ -21,7 +22,7 @@ use atelier_bench::report::Report;
 use atelier_testing::support::{self, Setup};
 use tracing_subscriber::EnvFilter;
 
-const PARTS: [&str; 5] = ["half-load", "waiting", "retained", "hour", "batch"];
+const PARTS: [&str; 6] = ["half-load", "waiting", "retained", "growth", "hour", "batch"];
 /// Jobs that a peer holds at a time.
 const SLOTS: u32 = 64;
 
@@ -56,6 +57,7 @@ async fn measure(part: &str) {
         "half-load" => half_load::measure().await,
         "waiting" => waiting::measure().await,
         "retained" => retained::measure().await,
+        "growth" => growth::measure().await,
         "hour" => hour::measure().await,
         "batch" => batch::measure().await,
         other => unreachable!("{other} is no part"),

@@ -14,7 +14,7 @@ mod worker;
 use std::ops::Range;
 use std::time::{Duration, Instant, SystemTime};
 
-use atelier_bench::report::Report;
+use atelier_bench::report::{Report, cpu_ms};
 use atelier_client::{Client, Scaling};
 use atelier_testing::Production;
 use atelier_testing::support::{number, resident_bytes};
@@ -208,11 +208,4 @@ impl Bench {
 
 fn unix_ms() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis() as u64
-}
-
-/// Returns a process's user and system time, which Linux reports in hundredths of a second.
-fn cpu_ms(pid: u32) -> f64 {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
-    let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ');
-    fields.skip(11).take(2).map(|ticks| ticks.parse::<f64>().expect("a number") * 10.0).sum()
 }

@@ -46,6 +46,6 @@ impl Door {
         }
         let mut answer = vec![0; length];
         socket.read_exact(&mut answer).await?;
-        Ok((status, String::from_utf8_lossy(&answer).into_owned()))
+        Ok((status, String::from_utf8(answer).map_err(std::io::Error::other)?))
     }
 }

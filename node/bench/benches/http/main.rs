@@ -17,14 +17,16 @@ use atelier_testing::support::{Cluster, Setup};
 use http::Door;
 
 /// Clients, and the calls of each.
-const LEVELS: [(usize, u64); 2] = [(1, 1_000), (16, 200)];
+const LEVELS: [(usize, u64); 2] = [(1, 200), (16, 25)];
 /// Calls before those that count.
-const WARM_UP: Limit = Limit::Calls(20);
+const WARM_UP: Limit = Limit::Calls(5);
 /// How long pictures are drawn at an even pace, and clients for each peer that wait for one.
 const PACED: Limit = Limit::Time(Duration::from_secs(15));
 const WAITING: usize = 4;
 /// Peers that keep a result, as by default.
 const COPIES: usize = 2;
+/// Enough for every client's job to run at once.
+const SLOTS: u32 = 16;
 
 /// As in the daemon, whose part this program plays too.
 #[global_allocator]
@@ -40,7 +42,8 @@ fn main() {
     }
     let mut report = Report::new("HTTP overhead").about(&format!(
         "`make bench-http`: `POST /sdapi/v1/txt2img` on a keep-alive connection. The engine is \
-         instant, or sleeps {} where a row says so. Results are stored on {COPIES} nodes.",
+         instant and returns distinct images of 1.5 MB, or sleeps {} where a row says so. Results \
+         are stored on {COPIES} nodes.",
         milliseconds(peer::PACE)
     ));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -52,9 +55,9 @@ fn main() {
 }
 
 /// A cluster of peers that have this program's engine.
-fn cluster(peers: u64) -> Cluster {
+fn cluster(peers: u64, slots: u32) -> Cluster {
     let program = std::env::current_exe().expect("this program's file");
-    Cluster::start(Setup { peers, program, log: "warn", ..Setup::default() })
+    Cluster::start(Setup { peers, slots, program, log: "warn", ..Setup::default() })
 }
 
 /// Closed loops of clients at these doors, by turns.
@@ -72,7 +75,7 @@ async fn measure(doors: &[u16], clients: usize, limit: Limit, prompt: &'static s
 
 async fn overhead(report: &mut Report) {
     let direct = direct::Direct::start().await;
-    let (one, three) = (cluster(1), cluster(3));
+    let (one, three) = (cluster(1, SLOTS), cluster(3, SLOTS));
     let leader = three.leader().await;
     let follower = three.ids().into_iter().find(|id| *id != leader).expect("three nodes");
     let mut places = vec![("the engine's own HTTP server".to_owned(), direct.server)];
@@ -88,7 +91,7 @@ async fn overhead(report: &mut Report) {
     for (clients, calls) in LEVELS {
         let mut base = None;
         for (at, (place, port)) in places.iter().enumerate() {
-            let figures = measure(&[*port], clients, Limit::Calls(calls), "a cat").await;
+            let figures = measure(&[*port], clients, Limit::Calls(calls), peer::LARGE).await;
             let median = figures.times.at(0.5);
             let value = format!(
                 "{:.0}/s, p50 {}, p99 {}",
@@ -120,7 +123,7 @@ async fn speedup(report: &mut Report) {
     let ideal = 1.0 / peer::PACE.as_secs_f64();
     let mut rates = Vec::new();
     for peers in [1, 3] {
-        let cluster = cluster(peers);
+        let cluster = cluster(peers, 1);
         cluster.agree().await;
         let doors: Vec<u16> = cluster.peers.values().map(|peer| peer.http).collect();
         let clients = WAITING * peers as usize;

@@ -2,13 +2,14 @@
 //!
 //! Writes its own section of `target/benchmarks.md`. Every system has three nodes on loopback, and all of
 //! them share the machine's cores with the clients. `ONLY=etcd,atelier` runs some of the systems,
-//! `ROUNDS=1` shortens the run; then nothing is written.
+//! `ROUNDS=1` shortens the run; then nothing is written. `AGAINST=PATH` instead compares this build with
+//! another `atelierd`, in pairs of runs.
 
 mod baselines;
 mod calls;
 mod table;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use atelier_bench::peer;
 use atelier_bench::report;
 use atelier_client::load::{self, Figures, Limit};
 use atelier_client::{Client, JobRequest};
-use atelier_testing::support::{Cluster, Setup};
+use atelier_testing::support::{self, Cluster, Setup};
 use baselines::Processes;
 use calls::{BYTES, Consumed, Etcd, Nats, Nothing, Rabbit};
 use table::Table;
@@ -31,6 +32,8 @@ const CONNECTIONS_MAX: usize = 64;
 const TOGETHER: usize = 4;
 /// The table tells of the round whose rate is in the middle.
 const ROUNDS: usize = 3;
+/// Pairs of runs for each number of clients, against another build.
+const PAIRS: usize = 9;
 /// Jobs that a peer with an instant engine holds at a time.
 const SLOTS: u32 = 64;
 
@@ -59,6 +62,9 @@ fn main() {
     let wanted = |system: &str| only.is_empty() || only.split(',').any(|one| one == system);
     let mut table = Table::new(rounds.unwrap_or(ROUNDS));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    if let Some(other) = std::env::var_os("AGAINST") {
+        return runtime.block_on(pairs(other.into(), rounds.unwrap_or(PAIRS)));
+    }
     runtime.block_on(async {
         if wanted("atelier") {
             atelier(&mut table).await;
@@ -100,15 +106,9 @@ async fn atelier(table: &mut Table) {
     let together = LEVELS[1..].iter().map(|level| (Work::AcceptTogether, TOGETHER, *level));
     for (work, most, (clients, calls)) in alone.into_iter().chain(together) {
         for _ in 0..table.rounds {
-            // A fresh one each time: what was accepted waits in its queue.
-            let cluster = Cluster::start(Setup { engine: false, log: "warn", ..Setup::default() });
-            let clients = atelier_clients(&cluster, clients, most).await;
             let syncs = report::syncs_per_second();
-            let figures = measure(&clients, calls, |client| async move {
-                client.submit_request(&job()).await.map(drop).map_err(|error| error.to_string())
-            });
-            let figures = figures.await;
-            table.add("atelier", work, clients.len(), figures, Some(syncs));
+            let figures = submits(support::today(), clients, calls, most).await;
+            table.add("atelier", work, clients, figures, Some(syncs));
         }
     }
     calls_for_nothing(table).await;
@@ -124,6 +124,36 @@ async fn atelier(table: &mut Table) {
             });
             table.add("atelier", Work::Cycle, clients.len(), figures.await, None);
         }
+    }
+}
+
+/// Measures durable submits to a new cluster, because what was accepted waits in its queue.
+async fn submits(program: PathBuf, clients: usize, calls: u64, connections: usize) -> Figures {
+    let cluster = Cluster::start(Setup { engine: false, log: "warn", program, ..Setup::default() });
+    let clients = atelier_clients(&cluster, clients, connections).await;
+    let submit = |client: Arc<Client>| async move {
+        client.submit_request(&job()).await.map(drop).map_err(|error| error.to_string())
+    };
+    measure(&clients, calls, submit).await
+}
+
+/// Prints this build's rate as a multiple of another's. Each goes first in every second pair.
+async fn pairs(other: PathBuf, count: usize) {
+    let programs = [support::today(), other];
+    for (clients, calls) in LEVELS {
+        let mut ratios = Vec::new();
+        for pair in 0..count {
+            let mut rates = [0.0; 2];
+            for side in [pair % 2, 1 - pair % 2] {
+                let program = programs[side].clone();
+                rates[side] = submits(program, clients, calls, CONNECTIONS_MAX).await.rate();
+            }
+            ratios.push(rates[0] / rates[1]);
+        }
+
+        ratios.sort_by(f64::total_cmp);
+        let [low, median, high] = [0, count / 2, count - 1].map(|at| ratios[at]);
+        println!("{clients} clients: {median:.2} × the other's rate ({low:.2} to {high:.2})");
     }
 }
 
