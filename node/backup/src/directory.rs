@@ -7,6 +7,7 @@ use super::file::Head;
 use super::owner::{
     Chosen, Found, Owner, Preference, choose, format_id, id_of_folder, is_complete, parse_id,
 };
+use super::summary::Summaries;
 use super::{RestoreError, blocking};
 use atelier_artifacts::DirectoryShelf;
 use atelier_blobs::DirectoryBlobs;
@@ -19,8 +20,9 @@ use atelier_ports::lineage::{base_of, generation_of};
 use atelier_state::{Digest, LogIndex, NodeId};
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -29,15 +31,19 @@ const BACKUP: &str = "backup";
 /// The extension of an empty file beside a backup that lacks a LoRA.
 const LACKS_LORA: &str = "lacks-lora";
 /// The folder of the images.
-const PICTURES: &str = "pictures";
+pub(super) const PICTURES: &str = "pictures";
 /// The file with the id of the cluster that a node's folder belongs to.
 const CLUSTER_ID: &str = "cluster-id";
 
 /// The folder that one node of one cluster backs up to.
+#[derive(Clone)]
 pub(super) struct Place {
     directory: PathBuf,
     shelf: DirectoryShelf,
 }
+
+/// A folder whose files are all shared, with the group and the mode that `backup.directory` had.
+pub(super) type Sharing = (PathBuf, u32, u32);
 
 impl Place {
     /// Opens or creates the folder, and removes what unfinished writes left. Blocks.
@@ -73,13 +79,44 @@ impl Place {
 
     /// Lists the stored images.
     pub(super) async fn pictures(&self) -> io::Result<BTreeSet<Digest>> {
-        let listed = self.shelf.list().await.map_err(io::Error::other)?;
-        Ok(listed.into_iter().map(|(digest, _)| digest).collect())
+        let folder = self.directory.join(PICTURES);
+        blocking(move || images_in(&folder)).await
     }
 
     /// Stores an image durably.
     pub(super) async fn put(&self, picture: Digest, bytes: Bytes) -> io::Result<()> {
         self.shelf.put(picture, bytes).await.map_err(io::Error::other)
+    }
+
+    /// Gives the group of the `shared` directory access, since another node's user may have to
+    /// restore. Of the images, it visits only the `added` ones if the others were shared `before`.
+    /// Blocks.
+    pub(super) fn share(
+        &self,
+        shared: &Metadata,
+        of_node: &Path,
+        added: &BTreeSet<Digest>,
+        before: Option<Sharing>,
+    ) -> io::Result<Sharing> {
+        let sharing = (self.directory.clone(), shared.gid(), shared.mode());
+        if before.as_ref() != Some(&sharing) {
+            group::share_all(shared, of_node);
+            return Ok(sharing);
+        }
+
+        // The store of the LoRAs shares its own files.
+        for entry in fs::read_dir(&self.directory)? {
+            group::share(shared, &entry?.path());
+        }
+        for image in added {
+            group::share(shared, &self.directory.join(PICTURES).join(image.to_string()));
+        }
+        Ok(sharing)
+    }
+
+    /// Records the image counts of all backups. Blocks.
+    pub(super) fn summarize(&self) -> io::Result<()> {
+        Summaries::record(&self.directory, &files(&self.directory, BACKUP)?)
     }
 
     /// Removes the backups before the newest `keep` that lack nothing, and then the images
@@ -146,7 +183,8 @@ pub(super) fn list(of_node: &Path, owner: Owner) -> io::Result<Vec<StoredBackup>
     if !directory.exists() {
         return Ok(Vec::new());
     }
-    Ok(files(&directory, BACKUP)?.iter().map(|path| describe(path).1).collect())
+    let mut summaries = Summaries::read(&directory);
+    Ok(files(&directory, BACKUP)?.iter().map(|path| describe(path, &mut summaries).1).collect())
 }
 
 /// Returns the status of a node's newest backup. Blocks.
@@ -154,8 +192,10 @@ pub(super) fn list(of_node: &Path, owner: Owner) -> io::Result<Vec<StoredBackup>
 /// # Errors
 /// When it cannot be read.
 pub(super) fn newest(of_node: &Path, owner: Owner) -> io::Result<Standing> {
-    let newest = files(&own_folder(of_node, owner), BACKUP).unwrap_or_default().pop();
-    let newest = newest.map(|newest| describe(&newest).1).unwrap_or_default();
+    let directory = own_folder(of_node, owner);
+    let newest = files(&directory, BACKUP).unwrap_or_default().pop();
+    let newest = newest.map(|it| describe(&it, &mut Summaries::read(&directory)).1);
+    let newest = newest.unwrap_or_default();
     if !newest.damage.is_empty() {
         return Err(io::Error::other(newest.damage));
     }
@@ -179,14 +219,10 @@ fn lacks_lora(backup: &Path) -> bool {
 }
 
 /// Returns the cluster that a backup names, and its description.
-fn describe(backup: &Path) -> (Option<String>, StoredBackup) {
+fn describe(backup: &Path, summaries: &mut Summaries) -> (Option<String>, StoredBackup) {
     let (place, log_index) = (backup.display().to_string(), index_of(backup));
-    let read = || {
-        let mut file = File::open(backup)?;
-        Ok::<_, io::Error>((Head::read(&mut file)?, file.metadata()?.len()))
-    };
-    let (head, bytes) = match read() {
-        Ok(read) => read,
+    let summary = match summaries.of(backup) {
+        Ok(summary) => summary,
         Err(why) => {
             let made = || backup.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok();
             let (made_ms, damage) = (made().map_or(0, |it| it.as_millis() as u64), why.to_string());
@@ -196,29 +232,35 @@ fn describe(backup: &Path) -> (Option<String>, StoredBackup) {
             );
         }
     };
-    let images = pictures_of(backup);
-    let missing = head.pictures.iter().filter(|image| !images.join(image.to_string()).exists());
     let described = StoredBackup {
         place,
         is_full: true,
-        node: head.node.0,
-        made_ms: head.made_ms,
+        node: summary.node,
+        made_ms: summary.made_ms,
         log_index,
-        bytes,
-        images: head.pictures.len() as u64,
-        missing_images: missing.count() as u64,
+        bytes: summary.bytes,
+        images: summary.images,
+        missing_images: summary.missing_images,
         missing_model_files: lacks_lora(backup).into(),
         ..StoredBackup::default()
     };
-    (Some(head.cluster), described)
+    (Some(summary.cluster), described)
 }
 
-fn index_of(backup: &Path) -> u64 {
+pub(super) fn index_of(backup: &Path) -> u64 {
     backup.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).unwrap_or(0)
 }
 
+/// Which backups of a folder are described.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    All,
+    /// The newest, unless this cluster made it.
+    NewestOfOthers(Option<Owner>),
+}
+
 /// Describes the backups in a node's folder and in its subfolders, oldest first in each. Blocks.
-fn found_in(of_node: &Path) -> Vec<Found> {
+fn found_in(of_node: &Path, scope: Scope) -> Vec<Found> {
     let id_of = |folder: &Path| {
         let recorded = fs::read_to_string(folder.join(CLUSTER_ID)).ok();
         recorded
@@ -230,8 +272,14 @@ fn found_in(of_node: &Path) -> Vec<Found> {
     let mut found = Vec::new();
     for folder in subfolders.map(|entry| entry.path()).chain([of_node.to_owned()]) {
         let id = id_of(&folder).unwrap_or(0);
-        let described: Vec<_> =
-            files(&folder, BACKUP).unwrap_or_default().iter().map(|it| describe(it)).collect();
+        let mut backups = files(&folder, BACKUP).unwrap_or_default();
+        if let Scope::NewestOfOthers(owner) = scope {
+            let is_own = |it: &PathBuf| owner.is_some_and(|owner| owner.made(id, index_of(it)));
+            backups = Vec::from_iter(backups.pop().filter(|newest| !is_own(newest)));
+        }
+
+        let mut summaries = Summaries::read(&folder);
+        let described: Vec<_> = backups.iter().map(|it| describe(it, &mut summaries)).collect();
         let usual = described.iter().find_map(|(lineage, _)| lineage.clone());
         let usual = usual.or_else(|| lineage_of(of_node)).unwrap_or_default();
         let to_found = |(lineage, backup): (Option<String>, _)| Found {
@@ -250,11 +298,12 @@ fn lineage_of(of_node: &Path) -> Option<String> {
 }
 
 /// Describes the backups of all nodes of all clusters with a name, oldest first. Blocks.
-pub(super) fn namesakes(above: &Path, cluster: &str) -> Vec<Found> {
+pub(super) fn namesakes(above: &Path, cluster: &str, scope: Scope) -> Vec<Found> {
     let is_namesake =
         |it: &PathBuf| lineage_of(it).is_some_and(|of| base_of(&of) == base_of(cluster));
     let nodes = fs::read_dir(above).into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut found: Vec<Found> = nodes.filter(is_namesake).flat_map(|it| found_in(&it)).collect();
+    let mut found: Vec<Found> =
+        nodes.filter(is_namesake).flat_map(|it| found_in(&it, scope)).collect();
     found.sort_by_key(|Found { backup, .. }| {
         (backup.log_index, is_complete(backup), backup.made_ms)
     });
@@ -276,20 +325,21 @@ pub(super) fn choose_in(
     name: Option<&str>,
     wish: &Preference,
 ) -> Result<Chosen, RestoreError> {
-    let mut found = namesakes(above, cluster);
+    let mut found = namesakes(above, cluster, Scope::All);
     found.retain(|it| name.is_none_or(|name| Path::new(&it.backup.place).ends_with(name)));
     choose(&found, wish)?.ok_or_else(|| RestoreError::Missing(above.join(name.unwrap_or_default())))
 }
 
 /// Selects a backup in a node's folder. Blocks.
 pub(super) fn choose_of_node(of_node: &Path, wish: &Preference) -> Result<Chosen, RestoreError> {
-    choose(&found_in(of_node), wish)?.ok_or_else(|| RestoreError::Missing(of_node.to_owned()))
+    choose(&found_in(of_node, Scope::All), wish)?
+        .ok_or_else(|| RestoreError::Missing(of_node.to_owned()))
 }
 
 /// Selects among all backups of the cluster that a node's folder belongs to: a node's id, and so its
 /// folder, changes when it is replaced. A copy of a folder under another name stands alone. Blocks.
 pub(super) fn choose_of_cluster(of_node: &Path, wish: &Preference) -> Result<Chosen, RestoreError> {
-    let mut found = found_in(of_node);
+    let mut found = found_in(of_node, Scope::All);
     let name = of_node.canonicalize().unwrap_or_default().display().to_string();
     let is_copy = name.rsplit_once("-node-").is_none_or(|(_, id)| id.parse::<u64>().is_err());
     if let Some(Found { lineage, id, backup }) = found.last().filter(|_| !is_copy).cloned() {
@@ -318,8 +368,8 @@ pub(super) fn around(backup: &Path, cluster: &str) -> Vec<Found> {
     let Ok(backup) = backup.canonicalize() else { return Vec::new() };
     let of_node = backup.ancestors().skip(1).take(2).find(|it| lineage_of(it).is_some());
     match of_node.and_then(Path::parent) {
-        Some(above) => namesakes(above, cluster),
-        None => backup.parent().map(found_in).unwrap_or_default(),
+        Some(above) => namesakes(above, cluster, Scope::All),
+        None => backup.parent().map(|folder| found_in(folder, Scope::All)).unwrap_or_default(),
     }
 }
 
@@ -343,6 +393,15 @@ pub(super) fn denied(folder: &Path) -> Option<BlobError> {
 /// Returns the folder of a backup's images.
 pub(super) fn pictures_of(backup: &Path) -> PathBuf {
     backup.with_file_name(PICTURES)
+}
+
+/// Lists the images in a folder, without a call for each. Blocks.
+pub(super) fn images_in(folder: &Path) -> io::Result<BTreeSet<Digest>> {
+    let mut images = BTreeSet::new();
+    for entry in fs::read_dir(folder)? {
+        images.extend(entry?.file_name().to_string_lossy().parse::<Digest>().ok());
+    }
+    Ok(images)
 }
 
 /// Removes old backups, and returns the stored images that no remaining one names.

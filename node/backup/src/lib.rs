@@ -7,6 +7,7 @@
 //!   <backup.directory>/<cluster>-node-<id>/<log index>.backup   the state at that entry, and which pictures belong to it
 //!                                         /pictures/<digest>    each once, however many backups name it
 //!                                         /models/              the LoRAs, as in a bucket
+//!                                         /summaries.json       each backup's image counts
 //!                                         /cluster-id           the cluster that owns this folder
 //! ```
 //!
@@ -25,6 +26,7 @@ mod legacy;
 mod mount_check;
 mod owner;
 mod restore;
+mod summary;
 #[cfg(test)]
 mod tests;
 
@@ -45,7 +47,7 @@ use atelier_artifacts::Artifacts;
 use atelier_artifacts::inventory::Pin;
 use atelier_artifacts::models::{Models, bucket as models};
 use atelier_blobs::DirectoryBlobs;
-use atelier_files::{group, private};
+use atelier_files::private;
 use atelier_ports::backups::{BackupService, Made, Notices, Standing};
 use atelier_ports::blobs::BlobStore;
 use atelier_ports::mount::Mount;
@@ -53,11 +55,12 @@ use atelier_ports::tasks;
 use atelier_ports::view::{View, ViewHandle};
 use atelier_ports::{Clock, RaftStatus};
 use atelier_state::cluster::ClusterChange;
-use atelier_state::{Command, State, features};
-use directory::Place;
+use atelier_state::{Command, Digest, State, features};
+use directory::{Place, Scope, Sharing};
 use futures_util::future::BoxFuture;
 use owner::Owner;
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -74,6 +77,8 @@ const RETRY: Duration = Duration::from_secs(600);
 const SETTLE: Duration = Duration::from_secs(60);
 /// For the directory to respond at all.
 const RESPONSE_MAX: Duration = Duration::from_secs(30);
+/// For a check to look for other clusters. A slow folder leaves the last known ones.
+const LOOK_MAX: Duration = Duration::from_secs(1);
 /// For the log to record that the directory is shared.
 const RECORD_MAX: Duration = Duration::from_secs(5);
 
@@ -144,6 +149,8 @@ pub struct Backups {
     asked: Mutex<Option<mpsc::Receiver<Ask>>>,
     standing: Mutex<Standing>,
     notices: watch::Sender<Notices>,
+    /// Set while the last backup has shared all that it wrote.
+    sharing: Mutex<Option<Sharing>>,
     models: Option<Arc<Models>>,
     mount: Mount,
     data: Option<PathBuf>,
@@ -160,7 +167,7 @@ impl Backups {
         (parts.told)(0);
         let (asks, asked) = mpsc::channel(ASKS_MAX);
         let asked = Mutex::new(Some(asked));
-        let (standing, notices, mount) = Default::default();
+        let (standing, notices, sharing, mount) = Default::default();
         Backups {
             view: parts.view.clone().into(),
             parts,
@@ -170,6 +177,7 @@ impl Backups {
             asked,
             standing,
             notices,
+            sharing,
             models: None,
             mount,
             data: None,
@@ -358,7 +366,8 @@ impl Backups {
         }
         let (above, cluster) = (self.settings.directory.clone(), self.cluster.clone());
         let look = move || {
-            Ok(owner::other_clusters(&directory::namesakes(&above, &cluster), &cluster, owner))
+            let found = directory::namesakes(&above, &cluster, Scope::NewestOfOthers(owner));
+            Ok(owner::other_clusters(&found, &cluster, owner))
         };
         let others = blocking(look).await.unwrap_or_default();
         self.notices.send_modify(|notices| notices.other_clusters = others);
@@ -378,23 +387,28 @@ impl Backups {
             Ok((place, state))
         };
         let (place, state) = blocking(open).await?;
-        let missing = copy_images(&place, &pin).await?;
+
+        let shared_before = self.sharing.lock().take();
+        let added = &pictures - &place.pictures().await?;
+        let missing = copy_images(&place, &pin, &added).await?;
         let missing_model_files = self.copy_loras(&place, &state).await?;
         drop(pin);
+
         let (node, made_ms) = (self.parts.status.borrow().node, self.parts.clock.wall_ms());
         let (log_index, count) = (state.applied().0, pictures.len());
         let head = Head { cluster: self.cluster.clone(), node, made_ms, pictures };
         let path = place.backup_at(state.applied());
         let (written, shared, own) =
             (path.clone(), self.directory().to_owned(), self.folder_path());
+        let to_share = place.clone();
         let write = move || {
             directory::note_loras(&written, missing_model_files > 0)?;
             let bytes = file::write(&written, &head, &state)?;
-            // Another node's user may have to restore it.
-            group::share_all(&shared.metadata()?, &own);
-            Ok(bytes)
+            Ok((bytes, to_share.share(&shared.metadata()?, &own, &added, shared_before)?))
         };
-        let bytes = blocking(write).await?;
+        let (bytes, sharing) = blocking(write).await?;
+        *self.sharing.lock() = Some(sharing);
+
         let file = path.display().to_string();
         tracing::info!(file, index = log_index, bytes, missing, "backup complete");
         self.note(Ok(Standing { newest_ms: made_ms, missing, missing_model_files, failed: None }));
@@ -405,6 +419,9 @@ impl Backups {
             tracing::warn!(error, "cannot remove old backups or their images");
         }
         self.notices.send_modify(|notices| notices.prune_failed = failed);
+        if let Err(error) = blocking(move || place.summarize()).await {
+            tracing::warn!(%error, "cannot record the image counts of the backups");
+        }
         Ok(Made { place: path, made_ms, log_index, bytes, pictures: count, missing })
     }
 
@@ -463,7 +480,7 @@ impl BackupService for Backups {
             let public = blocking(move || Ok(Some(folder).filter(|it| private::is_public(it))));
             let public = public.await.unwrap_or_default();
             self.notices.send_modify(|notices| notices.public_folder = public);
-            self.look_for_other_clusters().await;
+            self.parts.clock.timeout(LOOK_MAX, self.look_for_other_clusters()).await;
             Ok(())
         })
     }
@@ -473,11 +490,12 @@ impl BackupService for Backups {
     }
 }
 
-/// Copies the images that are not there yet, and returns how many no node supplied.
-async fn copy_images(place: &Place, pin: &Pin<'_>) -> io::Result<usize> {
-    let (there, mut missing) = (place.pictures().await?, 0);
-    pin.images().intersection(&there).for_each(|image| pin.release(*image));
-    for image in pin.images().difference(&there) {
+/// Copies the `new` images, and returns how many no node supplied.
+async fn copy_images(place: &Place, pin: &Pin<'_>, new: &BTreeSet<Digest>) -> io::Result<usize> {
+    pin.images().difference(new).for_each(|image| pin.release(*image));
+
+    let mut missing = 0;
+    for image in new {
         match pin.fetch(*image).await {
             Ok(bytes) => place.put(*image, bytes).await?,
             Err(error) => {

@@ -1,5 +1,6 @@
 //! What is copied, what is kept, what is refused, and that a node goes on from it.
 
+mod costs;
 pub(crate) mod pools;
 
 use super::*;
@@ -170,8 +171,8 @@ async fn only_new_pictures_are_copied_and_what_no_kept_backup_names_goes() {
     let place = world.directory.path().join("test-node-1");
     assert_eq!(
         fs::read_dir(place).expect("it is there").count(),
-        2 + 2,
-        "two, the images and the id"
+        2 + 3,
+        "two, their summaries, the images and the id"
     );
 }
 
