@@ -9,6 +9,7 @@ use atelier_ports::tasks;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rustix::fs::{Access, access};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
@@ -91,7 +92,24 @@ impl BlobStore for DirectoryBlobs {
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
-        self.call(directory, check_directory, list)
+        self.call(directory, check_directory, |root, directory| {
+            let sizes = list(root, directory, fs::Metadata::len)?;
+            Ok(sizes.into_iter().map(|(name, bytes)| Listed { name, bytes }).collect())
+        })
+    }
+
+    fn list_tags<'a>(
+        &'a self,
+        directory: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeMap<String, String>, BlobError>> {
+        self.call(directory, check_directory, |root, directory| {
+            list(root, directory, |it| format!("{} {}.{}", it.len(), it.mtime(), it.mtime_nsec()))
+        })
+    }
+
+    fn copy<'a>(&'a self, from: &'a str, to: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
+        let from = from.to_owned();
+        self.call(to, check_name, move |root, to| link(root, &from, to))
     }
 
     fn list_page<'a>(
@@ -185,6 +203,15 @@ fn put(root: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     sync_folders(root, &folders)
 }
 
+/// Gives a file a second name. A put replaces a name's file, so it never changes the other object.
+fn link(root: &Path, from: &str, to: &str) -> io::Result<()> {
+    check_name(from).map_err(|(_, why)| io::Error::other(why))?;
+    let (shared, folders) = (fs::metadata(root)?, folders_of(root, to));
+    folders.iter().rev().try_for_each(|folder| group::create_folder(&shared, folder))?;
+    fs::hard_link(root.join(from), root.join(to))?;
+    sync_folders(root, &folders)
+}
+
 fn delete(root: &Path, name: &str) -> io::Result<()> {
     if if_present(fs::remove_file(root.join(name)))?.is_none() {
         return Ok(());
@@ -195,20 +222,23 @@ fn delete(root: &Path, name: &str) -> io::Result<()> {
     sync_folders(root, &folders)
 }
 
-fn list(root: &Path, directory: &str) -> io::Result<Vec<Listed>> {
-    let (mut listed, mut pending) = (Vec::new(), vec![directory.to_owned()]);
+fn list<T>(
+    root: &Path,
+    directory: &str,
+    describe: fn(&fs::Metadata) -> T,
+) -> io::Result<BTreeMap<String, T>> {
+    let (mut listed, mut pending) = (BTreeMap::new(), vec![directory.to_owned()]);
     while let Some(folder) = pending.pop() {
         for entry in if_present(fs::read_dir(root.join(&folder)))?.into_iter().flatten() {
             let Some(entry) = if_present(entry)? else { break };
             let Some(name) = name_of(&folder, &entry) else { continue };
             match if_present(fs::metadata(entry.path()))? {
-                Some(found) if found.is_file() => listed.push(Listed { name, bytes: found.len() }),
+                Some(found) if found.is_file() => drop(listed.insert(name, describe(&found))),
                 Some(found) if found.is_dir() => pending.push(name),
                 _ => {}
             }
         }
     }
-    listed.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(listed)
 }
 

@@ -225,6 +225,23 @@ impl BlobStore for S3Blobs {
         })
     }
 
+    fn list_tags<'a>(
+        &'a self,
+        directory: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeMap<String, String>, BlobError>> {
+        self.call(directory, check_directory, |_, path, timeout| {
+            list_tags(self.signed.clone(), path, timeout, directory.to_owned())
+        })
+    }
+
+    fn copy<'a>(&'a self, from: &'a str, to: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
+        self.call(to, check_name, move |_, path, timeout| {
+            let signed = self.signed.clone();
+            let source = check_name(from).map(|()| join(&self.location["s3://".len()..], from));
+            async move { within(timeout, signed.copy(&source?, path.as_ref())).await? }
+        })
+    }
+
     fn keeps_deleted<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, bool> {
         let expires = self.call(directory, check_directory, |_, path, timeout| {
             let signed = self.signed.clone();
@@ -328,6 +345,21 @@ async fn list(
     };
     let objects = sizes.iter().filter(|(name, bytes)| **bytes > 0 || !is_folder(name));
     Ok(objects.map(|(name, &bytes)| Listed { name: name.clone(), bytes }).collect())
+}
+
+async fn list_tags(
+    signed: Signed,
+    path: Path,
+    timeout: Duration,
+    directory: String,
+) -> Result<BTreeMap<String, String>, Failure> {
+    let (prefix, mut tags) = (prefix_of(&path), BTreeMap::new());
+    for object in signed.list(&prefix, false, timeout).await?.contents {
+        if let Some(name) = object.key.strip_prefix(&prefix).filter(|it| check_name(it).is_ok()) {
+            tags.insert(join(&directory, name), format!("{} {}", object.size, object.e_tag));
+        }
+    }
+    Ok(tags)
 }
 
 async fn within<T>(limit: Duration, future: impl Future<Output = T>) -> Result<T, Failure> {

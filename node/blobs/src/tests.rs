@@ -9,6 +9,7 @@ use atelier_testing::disk::{Disk, with_own_mounts};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
@@ -60,6 +61,87 @@ async fn check_contract(store: &dyn BlobStore) {
         assert_eq!(store.get(name).await, Ok(None));
     }
     assert_eq!(store.list("").await, Ok(vec![]));
+}
+
+/// A copy is independent of its source, and a tag changes only with its own object.
+async fn check_copies(store: &dyn BlobStore) {
+    let (from, to) = ("c@1/%2F +&=?#/from", "d@2/%2F +&=?#/to");
+    store.put(from, "first".into()).await.expect("stored");
+    let before = store.list_tags("c@1").await.expect("listed");
+    assert_eq!(Vec::from_iter(before.keys()), [from]);
+
+    store.copy(from, to).await.expect("copied");
+    assert_eq!(store.list_tags("c@1").await, Ok(before.clone()));
+    let of_copy = store.list_tags("d@2").await.expect("listed");
+
+    store.put(from, "second".into()).await.expect("replaced");
+    assert_ne!(store.list_tags("c@1").await, Ok(before));
+    store.delete(from).await.expect("deleted");
+    assert_eq!(store.get(to).await, Ok(Some("first".into())));
+    assert_eq!(store.list_tags("d@2").await, Ok(of_copy));
+
+    for source in [from, "../d@2"] {
+        store.copy(source, "other").await.expect_err(source);
+    }
+    assert_eq!(store.get("other").await, Ok(None));
+}
+
+#[tokio::test]
+async fn a_directory_copies_by_a_link_and_its_tags_show_a_write() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let store = DirectoryBlobs::new(root.path());
+    check_copies(&store).await;
+
+    store.put("a/1", "abc".into()).await.expect("stored");
+    store.copy("a/1", "b/1").await.expect("copied");
+    let file = fs::File::open(root.path().join("a/1")).expect("it exists");
+    assert_eq!(file.metadata().expect("it exists").nlink(), 2);
+
+    file.set_modified(std::time::UNIX_EPOCH).expect("aged");
+    let before = store.list_tags("b").await;
+    fs::write(root.path().join("a/1"), "abd").expect("damaged");
+    assert_ne!(store.list_tags("b").await, before);
+}
+
+#[tokio::test]
+async fn minio_copies_and_its_tags_show_a_change_of_the_same_size() {
+    let Some(minio) = Minio::start() else { return };
+    let store = open_within(&settings_of(&minio), Duration::from_secs(5));
+    check_copies(&*store).await;
+
+    store.put("a/1", "abc".into()).await.expect("stored");
+    let before = store.list_tags("a").await;
+    store.put("a/1", "abd".into()).await.expect("replaced");
+    assert_ne!(store.list_tags("a").await, before);
+}
+
+#[tokio::test]
+async fn minio_does_not_copy_an_object_that_is_damaged_on_its_disk() {
+    let Some(minio) = Minio::start() else { return };
+    let store = open_within(&settings_of(&minio), Duration::from_secs(5));
+    store.put("large", vec![7; 2 << 20].into()).await.expect("stored");
+
+    let folders = fs::read_dir(minio.data_directory().join("atelier/team/one/large"));
+    let mut parts = folders.expect("it exists").flatten().map(|it| it.path().join("part.1"));
+    let part = parts.find(|part| part.is_file()).expect("the object's data");
+    let mut bytes = fs::read(&part).expect("read");
+    bytes[1 << 19] ^= 1;
+    fs::write(&part, bytes).expect("damaged");
+
+    store.copy("large", "copy").await.expect_err("its checksum differs");
+}
+
+#[tokio::test]
+async fn a_copy_succeeds_only_with_its_result() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    for (body, cause) in [
+        ("<CopyObjectResult><ETag>1</ETag></CopyObjectResult>", None),
+        ("<Error><Code>QuotaExceeded</Code></Error>", Some(BlobFault::Full)),
+        ("", Some(BlobFault::Denied)),
+    ] {
+        let copied = mock_store(directory.path(), 200, body).await.copy("a", "b").await;
+        assert_eq!(copied.err().map(|error| error.cause), cause, "{body}");
+    }
 }
 
 async fn check_pages(store: &dyn BlobStore, all: &[&str]) {

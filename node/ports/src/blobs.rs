@@ -61,6 +61,28 @@ pub trait BlobStore: Send + Sync + 'static {
         })
     }
 
+    /// As [`BlobStore::list`], with a tag for each name. A tag is the object's size and whatever else
+    /// shows, without a read, that its content was changed.
+    fn list_tags<'a>(
+        &'a self,
+        directory: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeMap<String, String>, BlobError>> {
+        Box::pin(async move {
+            let listed = self.list(directory).await?;
+            Ok(listed.into_iter().map(|it| (it.name, it.bytes.to_string())).collect())
+        })
+    }
+
+    /// Copies an object durably to a new name, without transferring its content. A later put or
+    /// delete of either name leaves the other unchanged.
+    ///
+    /// # Errors
+    /// Also where the store cannot copy, so the caller must be able to put the object instead.
+    fn copy<'a>(&'a self, _from: &'a str, to: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
+        let detail = "it cannot copy objects".to_owned();
+        Box::pin(ready(Err(BlobError { object: to.to_owned(), cause: BlobFault::Other, detail })))
+    }
+
     /// Whether objects that are deleted below `directory` stay as versions that never expire, as far
     /// as this store's writes have shown.
     fn keeps_deleted<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, bool> {

@@ -1,7 +1,8 @@
 //! The requests that `object_store` cannot make, sent with its signer, keys and HTTP client.
 //!
 //! It sends no `Content-MD5`, which Object Lock requires and every S3 service accepts. It also fails
-//! a whole listing for one foreign name that is not a valid path, such as `a//b`.
+//! a whole listing for one foreign name that is not a valid path, such as `a//b`, and takes
+//! almost any response with status 200 for a finished copy.
 
 use super::within;
 use crate::names::{Failure, check_name};
@@ -13,8 +14,8 @@ use bytes::Bytes;
 use md5::{Digest, Md5};
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{HttpClient, HttpRequest, HttpResponse};
-use reqwest::Method;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
+use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -54,6 +55,8 @@ pub(super) struct Listing {
 pub(super) struct Object {
     pub(super) key: String,
     pub(super) size: u64,
+    #[serde(default)]
+    pub(super) e_tag: String,
 }
 
 #[derive(Deserialize)]
@@ -93,6 +96,22 @@ impl Signed {
             self.has_real_versions.get_or_init(|| has_version(&read));
         }
         Ok(self.has_real_versions.get() != Some(&false))
+    }
+
+    /// Copies `source`, which is `BUCKET/KEY`, within the service.
+    pub(super) async fn copy(&self, source: &str, key: &str) -> Result<(), Failure> {
+        let mut request = HttpRequest::new(Bytes::new().into());
+        *request.method_mut() = Method::PUT;
+        let source = HeaderValue::try_from(encode(source, "/")).expect("it is percent-encoded");
+        request.headers_mut().insert("x-amz-copy-source", source);
+        request.headers_mut().insert(CONTENT_LENGTH, 0.into());
+
+        // A copy that fails after it has begun still has the status 200.
+        match text_of(self.send(request, &encode(key, "/")).await?).await? {
+            xml if xml.contains("</CopyObjectResult>") => Ok(()),
+            xml if xml.is_empty() => Err((BlobFault::Denied, "the copy was ignored".to_owned())),
+            xml => Err(failure_of_response(StatusCode::OK, &xml)),
+        }
     }
 
     /// Lists the keys that begin with `prefix`. With `is_shallow`, deeper ones are given as folders.

@@ -23,6 +23,7 @@ use atelier_state::mutants::FeatureBug;
 use atelier_state::{Archive, Command, Digest, NodeId, State, features};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -311,6 +312,17 @@ impl BlobStore for MarkedStorage {
 
     fn folders<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<String>, BlobError>> {
         self.call(Access::Read, || self.store.folders(directory))
+    }
+
+    fn list_tags<'a>(
+        &'a self,
+        directory: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeMap<String, String>, BlobError>> {
+        self.call(Access::Read, || self.store.list_tags(directory))
+    }
+
+    fn copy<'a>(&'a self, from: &'a str, to: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
+        self.call(Access::Write, || self.store.copy(from, to))
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
