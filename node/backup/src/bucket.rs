@@ -3,12 +3,14 @@
 //! ```text
 //!   backups/<cluster>/cluster-<id>/<week>/images/<digest>                  each once a week
 //!                                        /<time>-<index>-<node>/state/<n>  a backup file, in pieces
+//!                                                              /fingerprints
 //!                                                              /done       written last
 //!                                 /activity/<node>                         grows while it writes
 //! ```
 //!
 //! A backup exists only once its `done` does. Weeks share nothing but model files, so retention
-//! deletes whole weeks and needs no reference counts. Nodes hold only public keys.
+//! deletes whole weeks and needs no reference counts. The storage itself copies the unchanged images
+//! to a new week. Nodes hold only public keys.
 
 mod encryption;
 mod layout;
@@ -16,6 +18,7 @@ mod old_layout;
 mod prune;
 mod read;
 mod requests;
+mod reuse;
 mod run;
 mod schedule;
 #[cfg(test)]

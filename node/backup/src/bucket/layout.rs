@@ -97,8 +97,12 @@ impl Week {
         (&self.folder, self.number) < (&other.folder, other.number)
     }
 
+    pub(super) fn images(&self) -> String {
+        format!("{}/images", self.directory())
+    }
+
     pub(super) fn image(&self, image: Digest) -> String {
-        format!("{}/images/{image}", self.directory())
+        format!("{}/{image}", self.images())
     }
 
     /// Returns those of `images` that the week does not have.
@@ -107,8 +111,9 @@ impl Week {
         store: &dyn BlobStore,
         images: &BTreeSet<Digest>,
     ) -> Result<BTreeSet<Digest>, BucketError> {
-        let listed = store.list(&format!("{}/images", self.directory())).await?;
-        let stored: BTreeSet<String> = listed.into_iter().map(|object| object.name).collect();
+        // A service that does not know copies stores an empty object instead.
+        let listed = store.list(&self.images()).await?.into_iter().filter(|it| it.bytes > 0);
+        let stored: BTreeSet<String> = listed.map(|object| object.name).collect();
         Ok(images.iter().copied().filter(|image| !stored.contains(&self.image(*image))).collect())
     }
 }
@@ -136,6 +141,10 @@ impl Name {
     /// Padded, so that a shell's wildcard yields the pieces in order.
     pub(super) fn piece(&self, number: usize) -> String {
         format!("{}/state/{number:06}", self.directory())
+    }
+
+    pub(super) fn fingerprints(&self) -> String {
+        format!("{}/fingerprints", self.directory())
     }
 
     pub(super) fn done(&self) -> String {

@@ -75,12 +75,12 @@ impl BucketBackups {
 }
 
 /// Checks that a backup's state is intact and that its week still has enough images. Their content
-/// was read back when they were stored.
+/// was read back when they were uploaded.
 async fn read_back(store: &dyn BlobStore, name: &Name, done: &Done) -> Result<(), BucketError> {
     for (number, piece) in done.state.iter().enumerate() {
         get_piece(store, &name.piece(number), piece).await?;
     }
-    let images = format!("{}/images", name.week.directory());
+    let images = name.week.images();
     if store.list(&images).await?.len() + done.missing_images.len() < done.images as usize {
         return Err(BucketError::damaged(url(store, &images), "images have disappeared from it"));
     }

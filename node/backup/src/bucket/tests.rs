@@ -4,6 +4,7 @@ mod old_layout;
 mod overlap;
 mod ownership;
 mod restore;
+mod reuse;
 
 use super::*;
 use crate::tests::{World, world};
@@ -13,12 +14,13 @@ use atelier_ports::blobs::{BlobFault, Listed, MemoryBlobs};
 use atelier_ports::testing::{StillClock, TokioClock};
 use atelier_ports::{Clock, Log, RaftStatus};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 
 const DAY_MS: i64 = 86_400_000;
 
-/// A bucket that accepts a number of puts and deletes, and records the puts.
+/// A bucket that accepts a number of writes and deletes, and records the puts.
 pub(crate) struct Bucket {
     objects: MemoryBlobs,
     pub(crate) writes_left: AtomicI64,
@@ -28,12 +30,19 @@ pub(crate) struct Bucket {
     image_reads_left: AtomicI64,
     /// So many puts lose their first byte.
     pub(crate) lossy_puts: AtomicI64,
+    /// So many copies succeed. Each later one leaves an empty object, fails, and counts below 0.
+    copies_left: AtomicI64,
+    /// The bytes of all puts and gets.
+    bytes_moved: AtomicI64,
+    /// The names whose tag stays the same when their content changes.
+    frozen_tags: Mutex<BTreeMap<String, String>>,
 }
 
 impl Bucket {
     pub(crate) fn new() -> Bucket {
         let (objects, puts, media_types, objects_listed, lossy_puts) = Default::default();
-        let [writes_left, image_reads_left] = [i64::MAX; 2].map(AtomicI64::new);
+        let (bytes_moved, frozen_tags) = Default::default();
+        let [writes_left, image_reads_left, copies_left] = [i64::MAX; 3].map(AtomicI64::new);
         Bucket {
             objects,
             writes_left,
@@ -42,6 +51,9 @@ impl Bucket {
             objects_listed,
             image_reads_left,
             lossy_puts,
+            copies_left,
+            bytes_moved,
+            frozen_tags,
         }
     }
 
@@ -58,6 +70,7 @@ impl BlobStore for Bucket {
             tokio::task::yield_now().await;
             self.admit(name)?;
             self.puts.lock().expect("unpoisoned").push(name.to_owned());
+            self.bytes_moved.fetch_add(bytes.len() as i64, SeqCst);
             let lost = usize::from(self.lossy_puts.fetch_sub(1, SeqCst) > 0);
             self.objects.put(name, bytes.slice(lost..)).await
         })
@@ -83,7 +96,39 @@ impl BlobStore for Bucket {
                 detail: "".into(),
             })));
         }
-        self.objects.get(name)
+        Box::pin(async move {
+            let bytes = self.objects.get(name).await?;
+            self.bytes_moved.fetch_add(bytes.as_ref().map_or(0, Bytes::len) as i64, SeqCst);
+            Ok(bytes)
+        })
+    }
+
+    fn copy<'a>(&'a self, from: &'a str, to: &'a str) -> BoxFuture<'a, Result<(), BlobError>> {
+        Box::pin(async move {
+            tokio::task::yield_now().await;
+            self.admit(to)?;
+            let is_allowed = self.copies_left.fetch_sub(1, SeqCst) > 0;
+            if let Some(bytes) = self.objects.get(from).await?.filter(|_| is_allowed) {
+                return self.objects.put(to, bytes).await;
+            }
+            self.objects.put(to, Bytes::new()).await?;
+            Err(BlobError { object: to.into(), cause: BlobFault::Other, detail: "".into() })
+        })
+    }
+
+    fn list_tags<'a>(
+        &'a self,
+        directory: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeMap<String, String>, BlobError>> {
+        Box::pin(async move {
+            let mut tags = BTreeMap::new();
+            for Listed { name, .. } in self.list(directory).await? {
+                let bytes = self.objects.get(&name).await?.unwrap_or_default();
+                let frozen = self.frozen_tags.lock().expect("unpoisoned").get(&name).cloned();
+                tags.insert(name, frozen.unwrap_or_else(|| blake3::hash(&bytes).to_string()));
+            }
+            Ok(tags)
+        })
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BlobError>> {
@@ -135,13 +180,14 @@ struct Site {
     bucket: Arc<Bucket>,
     clock: Arc<SteppedClock>,
     settings: BackupSettings,
+    models: Option<Arc<Models>>,
 }
 
 impl Site {
     fn new() -> Site {
         let bucket = Arc::new(Bucket::new());
         let clock = Arc::new(SteppedClock(TokioClock(tokio::time::Instant::now()), 0.into()));
-        Site { world: world(), bucket, clock, settings: BackupSettings::default() }
+        Site { world: world(), bucket, clock, settings: BackupSettings::default(), models: None }
     }
 
     fn node(&self, cluster: &str, id: u64, leads: bool) -> Arc<BucketBackups> {
@@ -161,7 +207,7 @@ impl Site {
             told: Arc::new(|_| ()),
         };
         let (store, report) = (self.bucket.clone(), Box::new(|_: &Standing| ()));
-        let bucket = BucketParts { store, models: None, report };
+        let bucket = BucketParts { store, models: self.models.clone(), report };
         Arc::new(BucketBackups::new(parts, bucket, self.settings.clone(), cluster.to_owned()))
     }
 
@@ -216,7 +262,7 @@ async fn fifteen_days_give_three_full_and_twelve_incremental_across_restarts_and
     }
     let made: Vec<_> = site.list().await.iter().map(|it| (it.is_full, it.node)).collect();
     assert_eq!(made, (0..15).map(|day| (day % 7 == 0, day % 2 + 1)).collect::<Vec<_>>());
-    assert_eq!(site.image_puts(), 3, "once a week");
+    assert_eq!(site.image_puts(), 1, "later weeks copy it");
 }
 
 #[tokio::test(start_paused = true)]
@@ -269,7 +315,7 @@ async fn a_failure_at_any_write_leaves_only_restorable_backups_and_the_next_clea
         site.world.draw(2, "two").await;
         site.back_up(true).await.expect("made");
         site.bucket.writes_left.store(writes, SeqCst);
-        let is_made = site.back_up(true).await.is_ok();
+        let _ = site.back_up(true).await;
         let has_failed = site.bucket.writes_left.swap(i64::MAX, SeqCst) < 0;
         let listed = site.list().await;
         assert!(!listed.is_empty(), "after {writes} writes");
@@ -279,10 +325,10 @@ async fn a_failure_at_any_write_leaves_only_restorable_backups_and_the_next_clea
             assert_eq!(contents.expect("its images are intact").pictures.whole, 2);
         }
         site.back_up(true).await.expect("made");
-        assert_eq!(site.names().await.len(), 4, "two images, a state and its `done`");
-        assert_eq!(site.image_puts(), if is_made { 6 } else { 4 }, "a retry resumes");
+        assert_eq!(site.names().await.len(), 5, "two images and the three parts of a backup");
+        assert_eq!(site.image_puts(), 2, "a retry copies");
         if !has_failed {
-            assert_eq!(writes, 8, "four puts and four deletes");
+            assert_eq!(writes, 10, "five objects are written, and five deleted");
             break;
         }
     }

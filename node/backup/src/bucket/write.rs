@@ -1,7 +1,8 @@
-//! Writes one backup: images, models, state, and last `done`.
+//! Writes one backup: images, models, their fingerprints, the state, and last `done`.
 
 use super::encryption::PLAIN;
 use super::layout::{Catalog, Done, FORMAT, IN_FLIGHT, Kind, Name, Piece, Week, url};
+use super::reuse::{MODELS, Previous, fingerprints};
 use super::schedule::Plan;
 use super::{BucketBackups, BucketError};
 use crate::blocking;
@@ -35,16 +36,29 @@ impl BucketBackups {
         let (images, state) = (pin.images().clone(), pin.state().clone());
         let lacks_model = self.lacks_model(&state);
         let (state_digest, state) = blocking(move || Ok((state.digest(), state))).await?;
+
         // Images first: a full store cannot collect them while they are pinned.
-        let missing_images = self.put_images(catalog, &plan.week, &pin).await?;
+        let mut uploads = plan.week.lacking(&*self.store, &images).await?;
+        let mut reads_models_back = plan.kind == Kind::Full;
+        if plan.kind == Kind::Full
+            && let Some(previous) = Previous::read(&*self.store, catalog).await
+        {
+            previous.copy_images(&plan.week, &mut uploads).await;
+            reads_models_back = !previous.vouches_for_models().await?;
+        }
+        let missing_images = self.put_images(catalog, &plan.week, &pin, &uploads).await?;
         let missing_model_files =
-            self.put_models(&state, plan.kind).await? + u64::from(lacks_model);
+            self.put_models(&state, reads_models_back).await? + u64::from(lacks_model);
         drop(pin);
+
         let log_index = state.applied().0;
         let mut name = Name { week: plan.week, log_index, made_ms, node: node.0 };
         while catalog.finished.contains_key(&name) || catalog.unfinished.contains(&name) {
             name.made_ms += 1;
         }
+        let has_models = self.models.is_some() && missing_model_files == 0;
+        self.put_fingerprints(&name, plan.kind, &uploads, has_models).await?;
+
         let count = images.len() as u64;
         let head = Head { cluster: self.cluster.clone(), node, made_ms, pictures: images };
         let done = Done {
@@ -73,16 +87,16 @@ impl BucketBackups {
         Ok(Some((name, done)))
     }
 
-    /// Stores the images that the week lacks, and returns those that no node or week supplied.
+    /// Uploads the `new` images, and returns those that no node or week supplied.
     async fn put_images(
         &self,
         catalog: &Catalog,
         week: &Week,
         pin: &Pin<'_>,
+        new: &BTreeSet<Digest>,
     ) -> Result<BTreeSet<String>, BucketError> {
-        let new = week.lacking(&*self.store, pin.images()).await?;
-        pin.images().difference(&new).for_each(|image| pin.release(*image));
-        let puts = stream::iter(new).map(|image| async move {
+        pin.images().difference(new).for_each(|image| pin.release(*image));
+        let puts = stream::iter(new.clone()).map(|image| async move {
             let stored = match pin.fetch(image).await {
                 Ok(plain) => Some(self.encrypt(plain).await?),
                 Err(_) if FeatureBug::IncompleteBackupCounts.is_on() => None,
@@ -132,13 +146,13 @@ impl BucketBackups {
         Ok(blocking(encrypt).await?)
     }
 
-    /// Stores the model files that the bucket lacks, and counts those that no node supplied. A full
-    /// backup also reads the others back, and replaces damaged ones.
-    async fn put_models(&self, state: &State, kind: Kind) -> Result<u64, BucketError> {
+    /// Stores the model files that the bucket lacks, and counts those that no node supplied. With
+    /// `reads_back`, it also reads the others, and replaces damaged ones.
+    async fn put_models(&self, state: &State, reads_back: bool) -> Result<u64, BucketError> {
         let Some(local) = &self.models else { return Ok(0) };
-        let uploaded = match kind {
-            Kind::Full => models::repair(local, &*self.store, state).await,
-            Kind::Incremental => models::upload(local, &*self.store, state).await,
+        let uploaded = match reads_back {
+            true => models::repair(local, &*self.store, state).await,
+            false => models::upload(local, &*self.store, state).await,
         };
         match uploaded {
             Ok(_) => return Ok(0),
@@ -147,6 +161,32 @@ impl BucketBackups {
         }
         // A damaged file that could not be replaced is not counted as missing.
         Ok(models::count_missing(&*self.store, state).await.unwrap_or(0).max(1) as u64)
+    }
+
+    /// Records the objects that the next full backup may reuse.
+    async fn put_fingerprints(
+        &self,
+        name: &Name,
+        kind: Kind,
+        uploads: &BTreeSet<Digest>,
+        has_models: bool,
+    ) -> Result<(), BucketError> {
+        let stored = fingerprints(&*self.store, &name.week.images()).await?;
+        let mut record: Vec<_> = match kind {
+            Kind::Full => stored.into_values().collect(),
+            // The other images may have been damaged since they were stored.
+            Kind::Incremental => {
+                uploads.iter().filter_map(|it| stored.get(&name.week.image(*it))).copied().collect()
+            }
+        };
+        if kind == Kind::Full && has_models {
+            record.extend(fingerprints(&*self.store, MODELS).await?.into_values());
+        }
+
+        if !record.is_empty() {
+            self.store.put(&name.fingerprints(), record.into_flattened().into()).await?;
+        }
+        Ok(())
     }
 
     /// Encodes, encrypts and stores the state a piece at a time.

@@ -105,7 +105,7 @@ async fn only_the_identity_opens_it(bucket: &dyn BlobStore, folder: &Path, ident
     for name in names(bucket, "backups").await {
         let stored = bucket.get(&name).await.unwrap().unwrap();
         assert!(!has(&stored, prompt.as_bytes()) && !has(&stored, png), "{name} is readable");
-        if name.ends_with("/done") {
+        if name.ends_with("/done") || name.ends_with("/fingerprints") {
             continue;
         }
         fs::write(&file, stored).unwrap();

@@ -11,7 +11,13 @@ impl Site {
     pub(super) fn namesake(&self) -> Site {
         let (bucket, clock) = (self.bucket.clone(), self.clock.clone());
         let settings = BackupSettings { keep_full: 1, ..BackupSettings::default() };
-        Site { world: world_in(self.world.directory.clone()), bucket, clock, settings }
+        Site {
+            world: world_in(self.world.directory.clone()),
+            bucket,
+            clock,
+            settings,
+            models: None,
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use age::secrecy::ExposeSecret;
 use age::x25519::Identity;
 use std::path::Path;
 
-fn with(identity: &Identity) -> Selection<'static> {
+pub(super) fn with(identity: &Identity) -> Selection<'static> {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     std::fs::write(&file, identity.to_string().expose_secret()).expect("written");
     Selection { identities: Some(Identities::read(file.path()).expect("valid")), ..at(ROOT) }
@@ -29,7 +29,8 @@ async fn new_recipients_start_a_week_that_only_their_identity_opens() {
     site.settings.keep_full = 1;
     let made = site.back_up(false).await.expect("made");
     assert!(made.is_full && made.is_encrypted);
-    for name in site.names().await.iter().filter(|name| !name.ends_with("/done")) {
+    let has_content = |name: &&String| !name.ends_with("/done") && !name.ends_with("/fingerprints");
+    for name in site.names().await.iter().filter(has_content) {
         let stored = site.bucket.get(name).await.expect("read").expect("listed");
         assert!(stored.starts_with(b"age-encryption.org/v1\n"), "{name}");
     }
