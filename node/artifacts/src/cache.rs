@@ -178,6 +178,10 @@ impl Shelf for Cache {
         })
     }
 
+    fn note_hashed(&self, digest: Digest, bytes: Bytes) {
+        self.inner.note_hashed(digest, bytes);
+    }
+
     fn get(&self, digest: Digest) -> BoxFuture<'_, Result<Option<Bytes>, ShelfError>> {
         self.inner.get(digest)
     }

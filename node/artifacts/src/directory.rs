@@ -2,7 +2,7 @@
 //!
 //! Owns the directory. A file is written under a temporary name, flushed, renamed, and then the
 //! directory is flushed: after power loss it is there whole or not at all. What is read is hashed
-//! again; a file whose bytes have another digest is renamed to `….corrupt`, kept for whoever looks
+//! again, unless it equals what was just hashed; a file whose bytes have another digest is renamed to `….corrupt`, kept for whoever looks
 //! into it, and never served. Blocking calls run on tokio's threads for them.
 //!
 //! A file's owners are empty files in `<directory>.owners/<digest>/`. They are created before it, and
@@ -14,17 +14,32 @@ use atelier_ports::tasks;
 use atelier_state::job::Digest;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use std::collections::BTreeSet;
+use parking_lot::Mutex;
+use std::collections::{BTreeSet, VecDeque};
+use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+/// The newest files stay in memory until their first read, which usually follows at once.
+const UNREAD_FILES_MAX: usize = 8;
+/// A larger file does not stay.
+const UNREAD_FILE_BYTES_MAX: usize = 4 * 1024 * 1024;
+
 /// A directory of artifacts. It belongs to one process.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct DirectoryShelf {
     directory: Arc<Path>,
+    /// The oldest first.
+    unread: Arc<Mutex<VecDeque<(Digest, Bytes)>>>,
+}
+
+impl fmt::Debug for DirectoryShelf {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("DirectoryShelf").field("directory", &self.directory).finish()
+    }
 }
 
 impl DirectoryShelf {
@@ -35,7 +50,7 @@ impl DirectoryShelf {
     pub fn open(directory: impl Into<PathBuf>) -> Result<DirectoryShelf, ShelfError> {
         let directory = directory.into();
         fs::create_dir_all(&directory).map_err(|error| medium("make", &directory, &error))?;
-        let shelf = DirectoryShelf { directory: directory.into() };
+        let shelf = DirectoryShelf { directory: directory.into(), unread: Arc::default() };
         for entry in shelf.entries()? {
             if entry.extension().is_some_and(|extension| extension == UNFINISHED) {
                 fs::remove_file(&entry).map_err(|error| medium("drop", &entry, &error))?;
@@ -96,6 +111,12 @@ impl DirectoryShelf {
             .map_err(|error| medium("write", &path, &error))
     }
 
+    fn take_unread(&self, digest: Digest) -> Option<Bytes> {
+        let mut unread = self.unread.lock();
+        let index = unread.iter().position(|(known, _)| *known == digest)?;
+        unread.remove(index).map(|(_, bytes)| bytes)
+    }
+
     fn read(&self, digest: Digest) -> Result<Option<Bytes>, ShelfError> {
         let path = self.path(digest);
         let bytes = match fs::read(&path) {
@@ -103,7 +124,8 @@ impl DirectoryShelf {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(medium("read", &path, &error)),
         };
-        if *blake3::hash(&bytes).as_bytes() == digest.0 {
+        let is_known = self.take_unread(digest).is_some_and(|hashed| hashed == bytes);
+        if is_known || *blake3::hash(&bytes).as_bytes() == digest.0 {
             return Ok(Some(bytes.into()));
         }
         let aside = path.with_extension(CORRUPT);
@@ -132,6 +154,7 @@ impl DirectoryShelf {
     }
 
     fn drop_file(&self, digest: Digest) -> Result<(), ShelfError> {
+        self.take_unread(digest);
         let path = self.path(digest);
         match fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(medium("drop", &path, &error)),
@@ -162,6 +185,14 @@ const OWNERS: &str = "owners";
 impl Shelf for DirectoryShelf {
     fn put(&self, digest: Digest, bytes: Bytes) -> BoxFuture<'_, Result<(), ShelfError>> {
         self.beside(move |shelf| shelf.write(digest, &bytes))
+    }
+
+    fn note_hashed(&self, digest: Digest, bytes: Bytes) {
+        let mut unread = self.unread.lock();
+        unread.extend((bytes.len() <= UNREAD_FILE_BYTES_MAX).then_some((digest, bytes)));
+        if unread.len() > UNREAD_FILES_MAX {
+            unread.pop_front();
+        }
     }
 
     fn get(&self, digest: Digest) -> BoxFuture<'_, Result<Option<Bytes>, ShelfError>> {

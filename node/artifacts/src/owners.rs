@@ -173,11 +173,12 @@ impl Artifacts {
 
         let before = self.owners_here(digest).await?;
         self.set_owners(digest, &merged(&self.state(), &before, &transfer.owners)).await?;
-        if let Err(error) = shelf.put(digest, bytes).await {
+        if let Err(error) = shelf.put(digest, bytes.clone()).await {
             // The first error says more.
             let _ = self.set_owners(digest, &before).await;
             return Err(error);
         }
+        shelf.note_hashed(digest, bytes);
         self.lease_files.note(transfer, length);
         Ok(())
     }

@@ -2,13 +2,15 @@
 
 #![allow(clippy::unwrap_used)]
 
-use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts, CacheUsage, FetchError};
+use atelier_artifacts::{
+    ArtifactParts, ArtifactSettings, Artifacts, CacheUsage, DirectoryShelf, FetchError, digest_of,
+};
 use atelier_net::channel_pool::Lines;
-use atelier_net::system::{SystemClock, TonicDial};
+use atelier_net::system::TonicDial;
 use atelier_ports::RaftStatus;
-use atelier_ports::blob_store::MemoryShelf;
+use atelier_ports::blob_store::{MemoryShelf, Shelf, ShelfError};
 use atelier_ports::blobs::{BlobStore, MemoryBlobs};
-use atelier_ports::testing::TickingClock;
+use atelier_ports::testing::{TickingClock, TokioClock};
 use atelier_ports::view::View;
 use atelier_state::command::{Assign, Complete, RaiseFeatures, RegisterNode, SetArchive, Submit};
 use atelier_state::job::ArtifactRef;
@@ -44,7 +46,7 @@ impl Node {
             lines: Arc::new(Lines::new(Arc::new(TonicDial))),
             status: watch::channel(status).1,
             view: view.subscribe(),
-            clock: Arc::new(SystemClock::default()),
+            clock: Arc::new(TokioClock(tokio::time::Instant::now())),
         };
         let artifacts = Arc::new(open(&parts).with_bucket(Some(Arc::new(blobs.clone()))));
         let node = Node { artifacts, parts, blobs, view };
@@ -217,4 +219,17 @@ async fn between_surveys_the_leader_checks_only_what_was_unsafe() {
     node.parts.shelf.put(first, image(1)).await.unwrap();
     assert_eq!(missing_after(15).await, 0);
     assert_eq!(missing_after(300).await, 1);
+}
+
+#[tokio::test]
+async fn a_file_that_is_damaged_before_its_first_read_is_not_served() {
+    let directory = tempfile::tempdir().unwrap();
+    let shelf = DirectoryShelf::open(directory.path()).unwrap();
+    let digest = digest_of(&image(1)).await;
+    shelf.put(digest, image(1)).await.unwrap();
+    shelf.note_hashed(digest, image(1));
+
+    std::fs::write(directory.path().join(digest.to_string()), image(2)).unwrap();
+
+    assert!(matches!(shelf.get(digest).await, Err(ShelfError::Corrupt(_))));
 }

@@ -155,6 +155,10 @@ impl Shelf for MeteredShelf {
         self.inner.put(digest, bytes)
     }
 
+    fn note_hashed(&self, digest: Digest, bytes: Bytes) {
+        self.inner.note_hashed(digest, bytes);
+    }
+
     fn get(&self, digest: Digest) -> BoxFuture<'_, Result<Option<Bytes>, ShelfError>> {
         Box::pin(async move {
             let got = self.inner.get(digest).await;

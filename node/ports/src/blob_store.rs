@@ -21,6 +21,10 @@ pub trait Shelf: Send + Sync + 'static {
     /// Where the medium fails; nothing is kept then.
     fn put(&self, digest: Digest, bytes: Bytes) -> BoxFuture<'_, Result<(), ShelfError>>;
 
+    /// Notes that bytes which were just put have this digest. A read may then compare with them
+    /// instead of hashing again.
+    fn note_hashed(&self, _digest: Digest, _bytes: Bytes) {}
+
     /// Returns what lies there, verified.
     ///
     /// # Errors

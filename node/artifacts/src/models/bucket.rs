@@ -39,7 +39,9 @@ pub enum BucketError {
     #[error("{0} is missing; a backup by a cluster that has the model uploads it again")]
     Missing(String),
     /// The object with this URL has the wrong content.
-    #[error("{0} is damaged; delete it, and a backup by a cluster that has the model uploads it again")]
+    #[error(
+        "{0} is damaged; delete it, and a backup by a cluster that has the model uploads it again"
+    )]
     Damaged(String),
     /// No version, or more than one, has the requested name.
     #[error("{0}")]

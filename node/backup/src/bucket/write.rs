@@ -171,6 +171,10 @@ impl BucketBackups {
         uploads: &BTreeSet<Digest>,
         has_models: bool,
     ) -> Result<(), BucketError> {
+        if kind == Kind::Incremental && uploads.is_empty() {
+            return Ok(());
+        }
+
         let stored = fingerprints(&*self.store, &name.week.images()).await?;
         let mut record: Vec<_> = match kind {
             Kind::Full => stored.into_values().collect(),
