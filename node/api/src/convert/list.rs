@@ -185,10 +185,15 @@ impl Place {
 
     /// Returns the first of some jobs that follow this place, in the order of the list.
     fn first_of<'a>(self, jobs: impl Iterator<Item = &'a Job>, count: usize) -> Vec<&'a Job> {
-        let (end, order): (_, fn(&Job) -> (u64, JobId)) = match self {
-            Place::Accepted(sequence) => ((sequence, JobId(0)), |job| (job.sequence, job.id())),
-            Place::Finished(index, job) => ((index.0, job), |job| (job.finished.0, job.id())),
+        let order = |job: &Job| match self {
+            Place::Accepted(_) => (job.sequence, job.id()),
+            Place::Finished(..) => (job.finished.0, job.id()),
         };
+        let end = match self {
+            Place::Accepted(sequence) => (sequence, JobId(0)),
+            Place::Finished(index, job) => (index.0, job),
+        };
+
         let mut jobs = Vec::from_iter(jobs.filter(|job| order(job) < end));
         jobs.sort_unstable_by_key(|job| Reverse(order(job)));
         jobs.truncate(count);
