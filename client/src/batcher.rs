@@ -23,7 +23,7 @@ use tonic::Status;
 
 use crate::balancer::Wish;
 use crate::budget::Failure;
-use crate::client::{Client, submit};
+use crate::client::{Client, probe, submit};
 use crate::pool::Endpoint;
 use crate::service::{ATELIER, AtelierClient};
 
@@ -187,7 +187,7 @@ async fn together(
 
 /// Gives an attempt up when its peer falls silent as a whole, sooner than the connection would notice.
 ///
-/// The answer costs the peer a question to the leader and a look through its jobs, so whoever has answered is left in
+/// The answer costs the peer a question to the leader, so whoever has answered is left in
 /// peace for as long as a connection may take.
 ///
 /// Refused: to send what waits to a second peer as well. That doubles the load of a cluster exactly
@@ -209,7 +209,7 @@ async fn watched<T>(
         let mut rpc = Client::rpc(endpoint);
         tokio::select! {
             done = &mut attempt => return done,
-            sign = timeout(patience, rpc.status(wire::StatusRequest {})) => {
+            sign = timeout(patience, rpc.status(probe())) => {
                 // A refusal is a sign of life too, and a lost connection ends the attempt itself.
                 if sign.is_err() {
                     return Err(Failure::timeout(&endpoint.address, patience));

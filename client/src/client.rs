@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use atelier_proto::client::v1 as wire;
 use atelier_proto::line::Line;
-use atelier_proto::metadata::WITHOUT_WORKERS;
+use atelier_proto::metadata::{WITHOUT_DIGEST, WITHOUT_WORKERS};
 use futures_util::TryFutureExt;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataValue;
@@ -502,8 +502,7 @@ impl Client {
             let mut rpc = Self::rpc(&unseen);
             let client = self.clone();
             tokio::spawn(async move {
-                let request = without_workers(Request::new(wire::StatusRequest {}));
-                let asked = timeout(LEARN_TIMEOUT, rpc.status(request)).await;
+                let asked = timeout(LEARN_TIMEOUT, rpc.status(probe())).await;
                 if let Ok(Ok(_)) = asked {
                     client.pool().seen(&unseen.address, Instant::now());
                 }
@@ -547,6 +546,11 @@ pub(crate) fn flagged<Q>(mut request: Request<Q>, key: &'static str) -> Request<
 /// Asks a node to leave out the ephemeral workers, of which there may be thousands.
 pub(crate) fn without_workers<Q>(request: Request<Q>) -> Request<Q> {
     flagged(request, WITHOUT_WORKERS)
+}
+
+/// Returns a request that only finds out whether a node responds, and so costs it little.
+pub(crate) fn probe() -> Request<wire::StatusRequest> {
+    flagged(without_workers(Request::new(wire::StatusRequest {})), WITHOUT_DIGEST)
 }
 
 fn is_cancelled(job: &Job) -> bool {

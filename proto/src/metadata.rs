@@ -26,5 +26,7 @@ pub const WORKER: &str = "atelier-worker";
 pub const WITH_WORKER_KEYS: &str = "atelier-with-worker-keys";
 /// On `Status`, with any value: include the cluster's events.
 pub const WITH_EVENTS: &str = "atelier-with-events";
+/// On `Status`, with any value: leave out the state's digest, which takes up to 20 ms.
+pub const WITHOUT_DIGEST: &str = "atelier-without-digest";
 /// On `ListMembers` and `Status`, with any value: leave out the ephemeral workers.
 pub const WITHOUT_WORKERS: &str = "atelier-without-workers";

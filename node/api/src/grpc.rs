@@ -18,7 +18,7 @@ use crate::{Gateway, JobEvents, Listed, Principal, RequestContext, Trace, WatchU
 use atelier_auth::{Identity, Permission};
 use atelier_proto::client::v1 as wire;
 use atelier_proto::client::v1::atelier_server::Atelier;
-use atelier_proto::metadata::{STALE, WITH_EVENTS, WITHOUT_WORKERS};
+use atelier_proto::metadata::{STALE, WITH_EVENTS, WITHOUT_DIGEST, WITHOUT_WORKERS};
 use atelier_state::CancelCause;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryFutureExt};
@@ -134,7 +134,9 @@ impl Atelier for Gateway {
         request: Request<wire::StatusRequest>,
     ) -> Result<Response<wire::StatusReply>, Status> {
         let context = self.context_of(&request);
-        let mut status = self.members.read_status_of(&context, roster_of(&request)).await?;
+        let wants_digest = !request.metadata().contains_key(WITHOUT_DIGEST);
+        let mut status =
+            self.members.read_status_of(&context, roster_of(&request), wants_digest).await?;
         if request.metadata().contains_key(WITH_EVENTS) {
             self.members.add_events(&mut status);
         }

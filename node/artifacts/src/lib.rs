@@ -54,6 +54,7 @@ use atelier_state::roster::NodeId;
 use atelier_state::{FencingToken, Job, State};
 use bytes::Bytes;
 use cache::Cache;
+use futures_util::FutureExt;
 use owners::{FileOwner, Holder, Transfer};
 use parking_lot::Mutex;
 use peers::PeerHealth;
@@ -374,24 +375,22 @@ impl Artifacts {
         let (wanted, clock) = (goal.copies, &self.parts.clock);
         let deadline = clock.now() + wait;
 
-        let mut holders = Vec::new();
-        let kept_here = match refusal {
-            Some(refusal) => Err(refusal),
-            None if self.stores_none() => self.store(transfer, bytes.clone()).await,
-            None => {
-                let here = self.store(transfer, bytes.clone());
-                let others = self.copy_beside_own(transfer, &bytes, status.clone(), &goal, wait);
-                let kept_here;
-                (kept_here, holders) = tokio::join!(biased; here, others);
-                kept_here
-            }
+        // If this node cannot store it, the others must make one more copy, so those begin again.
+        let both = async {
+            refusal.map_or(Ok(()), Err)?;
+            let here = self.store(transfer, bytes.clone());
+            let others = self.copy_beside_own(transfer, &bytes, status.clone(), &goal, wait);
+            tokio::try_join!(biased; here, others.map(Ok))
+        };
+        let (kept_here, mut holders) = match both.await {
+            Ok(((), holders)) => (Ok(()), holders),
+            Err(error) => (Err::<(), ShelfError>(error), Vec::new()),
         };
 
         if let Err(error) = &kept_here {
             if !self.stores_none() {
                 tracing::error!(node = %status.node, %digest, %error, "cannot keep an artifact here, others shall");
             }
-            holders.retain(|node| *node != status.node);
             let deadline = clock.sleep(deadline.saturating_sub(clock.now()));
             self.copy(transfer, &bytes, &status, &goal, &mut holders, deadline).await;
         }

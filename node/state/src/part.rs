@@ -193,6 +193,7 @@ impl State {
 
     fn leased_job(&self, id: JobId, lease: &Lease) -> LeasedJob {
         let job = self.indexed(&id);
+        let queue = self.queue_of(job.submit.queue.as_deref());
         LeasedJob {
             job: id,
             token: lease.token,
@@ -208,7 +209,7 @@ impl State {
             is_on_candidate: self.runs_on_candidate(job),
             is_last_attempt: job.attempts.len() + 1 >= job.submit.attempts_max as usize,
             deferrals: self.setbacks(id).map_or(0, |it| it.deferrals),
-            waiting: self.queue_counts(job.submit.queue.as_deref()).queued.min(8) as u32,
+            waiting: queue.map_or(0, |it| it.queue.len().min(8) as u32),
         }
     }
 

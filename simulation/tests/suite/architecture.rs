@@ -70,7 +70,11 @@ const EDGES: &[(&str, &str, &str)] = &[
     ),
     ("clock", "", ""),
     ("card", "", ""),
-    ("bench", "engine imaging peer prompt", "client diffusion fleet net ports proto raft state storage testing"),
+    (
+        "bench",
+        "engine imaging peer prompt",
+        "client diffusion fleet net ports proto raft state storage testing",
+    ),
     // Only with its feature `support`, which the tests of lower crates leave off.
     ("testing", "client proto", ""),
 ];

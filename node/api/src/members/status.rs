@@ -14,7 +14,7 @@ const DIGEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
 impl Members {
     /// Reads this node's view of the cluster; needs no leader.
     pub async fn read_status(&self, context: &RequestContext) -> Result<wire::StatusReply, Status> {
-        self.read_status_of(context, Roster::All).await
+        self.read_status_of(context, Roster::All, true).await
     }
 
     /// Adds the cluster's events, as this node knows them, to a status that a caller may see.
@@ -26,6 +26,7 @@ impl Members {
         &self,
         context: &RequestContext,
         roster: Roster,
+        wants_digest: bool,
     ) -> Result<wire::StatusReply, Status> {
         let operation = async {
             let opinions = self.replica.opinions_of(roster).await;
@@ -33,8 +34,8 @@ impl Members {
             let members = convert::members_of(roster, &raft, &view.state, &opinions);
             let tenant = context.principal.identity.confined_to();
             // Its presence would show the size of the state.
-            let digest =
-                if tenant.is_some() { String::new() } else { small_digest(&view.state).await? };
+            let has_digest = wants_digest && tenant.is_none();
+            let digest = if has_digest { small_digest(&view.state).await? } else { String::new() };
             let mut status = wire::StatusReply {
                 features: view.state.features(),
                 settings_version: view.state.settings_version(),

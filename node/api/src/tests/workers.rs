@@ -134,6 +134,18 @@ async fn a_worker_is_listed_as_a_learner_with_its_report() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_probe_gets_a_status_without_the_digest() {
+    let (world, _) = with_worker().await;
+    for (flag, has_digest) in [(metadata::WITHOUT_WORKERS, true), (metadata::WITHOUT_DIGEST, false)]
+    {
+        let mut request = Request::new(wire::StatusRequest {});
+        request.metadata_mut().insert(flag, "yes".parse().expect("valid"));
+        let status = Atelier::status(&world.gateway, request).await.expect("read").into_inner();
+        assert_eq!(!status.state_digest.is_empty(), has_digest, "{flag}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_tenant_learns_the_cause_of_a_cpu_fallback_but_not_its_message() {
     let (world, NodeId(node)) = with_worker().await;
     let message = "/home/ada/cuda is too old".to_owned();

@@ -13,7 +13,7 @@ use atelier_state::{Command, Digest, JobId, LogIndex, Node, NodeId, Reply, State
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +24,8 @@ pub(crate) struct MemberLink {
     status: watch::Receiver<RaftStatus>,
     proposer: Proposer,
     artifacts: Arc<Artifacts>,
+    /// A part lists every lease, and each attempt reads it many times, so one for each view is kept.
+    last_part: Mutex<Option<Arc<Part>>>,
 }
 
 /// Runs a member's leases with its own stores.
@@ -69,6 +71,7 @@ impl MemberLink {
             status: log.status(),
             proposer,
             artifacts,
+            last_part: Mutex::default(),
         })
     }
 }
@@ -76,10 +79,19 @@ impl MemberLink {
 impl Link for MemberLink {
     fn part(&self, asked: &[JobId]) -> Arc<Part> {
         let view = self.view.get();
-        let mut part = view.state.part(self.node, asked.iter().copied());
-        // The state does not count Raft's own entries.
-        part.applied = view.applied;
-        Arc::new(part)
+        let build = || {
+            let mut part = view.state.part(self.node, asked.iter().copied());
+            // The state does not count Raft's own entries.
+            part.applied = view.applied;
+            Arc::new(part)
+        };
+        if !asked.is_empty() {
+            return build();
+        }
+
+        let mut last = self.last_part.lock().unwrap_or_else(PoisonError::into_inner);
+        last.take_if(|part| part.applied != view.applied);
+        last.get_or_insert_with(build).clone()
     }
 
     fn changes(&self) -> BoxStream<'static, ()> {
