@@ -51,19 +51,20 @@ pub(crate) async fn measure() {
         jobs / 10
     ));
 
-    let document: Value = subjects[0].json("/openapi.json").await;
-    let routes = document["paths"].as_object().expect("paths").iter();
-    let routes = routes.filter(|(_, route)| route.get("get").is_some()).map(|(path, _)| &**path);
-    for path in routes.chain(QUERIES) {
-        compare(&mut report, &subjects, path).await;
-    }
-
+    // First, because some routes read the jobs that have ended in the last two minutes.
     let idle = Duration::from_secs(variable("IDLE_S", IDLE_S));
     let before = subjects.each_ref().map(Subject::cpu_ms);
     tokio::time::sleep(idle).await;
     let [few, many] = [0, 1].map(|at| (subjects[at].cpu_ms() - before[at]) / idle.as_secs_f64());
     let beside = format!("{few:.0} and {many:.0} ms of CPU time a second, on three nodes");
     report.row("idle", format!("{:.2} ×", many / few), beside);
+
+    let document: Value = subjects[0].json("/openapi.json").await;
+    let routes = document["paths"].as_object().expect("paths").iter();
+    let routes = routes.filter(|(_, route)| route.get("get").is_some()).map(|(path, _)| &**path);
+    for path in routes.chain(QUERIES) {
+        compare(&mut report, &subjects, path).await;
+    }
     write(&report, short);
 }
 
