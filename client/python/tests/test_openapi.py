@@ -39,8 +39,9 @@ UNUSED_ROUTES = {
     "get /api/v1/jobs/{id}/outputs",  # Needs a pool; see test_workflows.py.
     "get /api/v1/jobs/{id}/outputs/{index}",  # The same.
 }
-# Reads are linearizable, images are converted locally, and the tenant is in the body.
-UNUSED_PARAMETERS = {"stale", "format", "quality", "thumbnail", "x-tenant", "served_model"}
+# Reads are linearizable, images are converted locally, the tenant is in the body, and a list reads
+# every page.
+UNUSED_PARAMETERS = {"stale", "format", "quality", "thumbnail", "x-tenant", "served_model", "count"}
 
 
 def test_routes_and_parameters(cluster, client, relay, monkeypatch):
