@@ -177,15 +177,14 @@ export class Library {
     await live.refresh(Infinity, Infinity, POLL_JOBS);
     if (live.error.value) return;
     // The first page does not explain the new total, so a job further down was deleted.
-    const isUnexplained = live.total - live.entries.value.length !== expected;
-    if (isUnexplained && !this.search) this.deletionSeenAt = now;
+    if (live.total - live.entries.value.length !== expected) this.deletionSeenAt = now;
     this.liveTotal = live.total;
     const staleAt = Math.max(this.deletionSeenAt, now - STALE_MS);
     const { entries, newestMs, oldestMs } = this.visible(live);
     if (entries.some(({ job, readAt }) => readAt < (this.isArchiving(job) ? now : staleAt))) {
       await live.refresh(newestMs, oldestMs);
     }
-    if (!this.search) await this.recount();
+    await this.recount();
   }
 
   /** Removes deleted jobs that are off screen. Expired ones are last, so it looks there first. */

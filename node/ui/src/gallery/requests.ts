@@ -9,7 +9,7 @@ const KEPT_TIMEOUT_MS = 40_000;
 export interface Page {
   jobs: Job[];
   next: string | null;
-  /** Only in the list of succeeded jobs. That of a search may be too low. */
+  /** Only in the list of succeeded jobs. */
   total?: number;
   /** Ids of unreadable entries; only in the list of kept jobs. */
   damaged?: string[];
@@ -17,10 +17,7 @@ export interface Page {
 
 export function listSucceeded(search: string, after: string | null, limit: number): Promise<Page> {
   const query = new URLSearchParams({ phase: "succeeded", limit: String(limit), stale: "1" });
-  if (search) {
-    query.set("search", search);
-    query.set("count", "false");
-  }
+  if (search) query.set("search", search);
   if (after) query.set("after", after);
   return call(`/api/v1/jobs?${query}`);
 }
