@@ -187,8 +187,8 @@ async fn together(
 
 /// Gives an attempt up when its peer falls silent as a whole, sooner than the connection would notice.
 ///
-/// The answer costs the peer a question to the leader, so whoever has answered is left in
-/// peace for as long as a connection may take.
+/// A probe costs the node a request to the leader, so a node that has responded is not probed
+/// again until the connect timeout has passed.
 ///
 /// Refused: to send what waits to a second peer as well. That doubles the load of a cluster exactly
 /// when it is slow; a peer that is slow says that it is there, and is waited for.

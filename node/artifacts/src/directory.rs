@@ -2,8 +2,9 @@
 //!
 //! Owns the directory. A file is written under a temporary name, flushed, renamed, and then the
 //! directory is flushed: after power loss it is there whole or not at all. What is read is hashed
-//! again, unless it equals what was just hashed; a file whose bytes have another digest is renamed to `….corrupt`, kept for whoever looks
-//! into it, and never served. Blocking calls run on tokio's threads for them.
+//! again, unless it equals what was just hashed. A file whose bytes have another digest is renamed
+//! to `….corrupt`, kept for inspection, and never served. Blocking calls run on tokio's blocking
+//! threads.
 //!
 //! A file's owners are empty files in `<directory>.owners/<digest>/`. They are created before it, and
 //! are not flushed by themselves: a journaling file system commits them no later than the file.
