@@ -22,9 +22,18 @@ async fn started(peers: u64, engine: bool) -> Cluster {
 
 /// Submits jobs whose prompts are `prompt` and a number, and returns their ids.
 async fn submit(cluster: &Cluster, prompt: &str, count: usize) -> Vec<String> {
-    let request =
-        |number| JobRequest::new(format!("{prompt} {number}")).width(64).height(64).steps(1);
-    let requests = Vec::from_iter((0..count).map(request));
+    submit_all(cluster, (0..count).map(|number| format!("{prompt} {number}"))).await
+}
+
+/// Returns 1,000 prompts of 1 kB. Repeated text would have few places where a segment can end.
+fn varied_prompts(seed: &str) -> impl Iterator<Item = String> {
+    let word = move |job, word| blake3::hash(format!("{seed} {job} {word}").as_bytes()).to_string();
+    (0..1_000).map(move |job| (0..16).map(|number| word(job, number)).collect())
+}
+
+async fn submit_all(cluster: &Cluster, prompts: impl Iterator<Item = String>) -> Vec<String> {
+    let request = |prompt| JobRequest::new(prompt).width(64).height(64).steps(1);
+    let requests = Vec::from_iter(prompts.map(request));
     let outcomes = cluster.client().submit_requests(&requests).await.unwrap();
     let id = |outcome| match outcome {
         BatchOutcome::Accepted(accepted) => accepted.job.to_string(),
@@ -93,10 +102,9 @@ async fn a_repeated_thumbnail_and_a_304_read_no_original_and_end_with_an_erasure
 #[tokio::test(flavor = "multi_thread")]
 async fn erased_jobs_leave_the_shared_segments_and_the_others_survive_a_restart() {
     let mut cluster = started(1, false).await;
-    let padding = "with a long description ".repeat(10);
-    submit(&cluster, &format!("an earlier cat {padding}"), 1_000).await;
+    submit_all(&cluster, varied_prompts("earlier")).await;
     let erased = submit(&cluster, "a PRIVATE dog", 100).await;
-    submit(&cluster, &format!("a later cat {padding}"), 1_000).await;
+    submit_all(&cluster, varied_prompts("later")).await;
     cluster.client().take_snapshot().await.unwrap();
     let segments = cluster.data_of(1).join("state/segments");
     let names = || Vec::from_iter(segments.read_dir().unwrap().map(|it| it.unwrap().file_name()));
@@ -109,7 +117,8 @@ async fn erased_jobs_leave_the_shared_segments_and_the_others_survive_a_restart(
     let text = text_of(&output);
     assert!(output.status.success() && erased.iter().all(|id| text.contains(id)), "{text}");
     assert!(!has_text(&cluster.data_of(1), "PRIVATE"));
-    assert!(names().iter().any(|name| before.contains(name)), "every segment was written again");
+    let shared = names().iter().filter(|name| before.contains(name)).count();
+    assert!(4 * shared > before.len(), "{shared} of {} segments are left", before.len());
     cluster.kill(1);
     cluster.start_these(&[1]);
     assert_eq!(cluster.client().queue_stats().await.unwrap().queued, 2_000);
@@ -117,7 +126,7 @@ async fn erased_jobs_leave_the_shared_segments_and_the_others_survive_a_restart(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_of_a_large_cluster_shows_the_leaders_report_on_copies() {
-    let cluster = started(3, false).await;
+    let mut cluster = started(3, false).await;
     let shows_report = async |node| {
         cluster.get(node, "/api/v1/findings").await.1.contains("copies_checked_ago").then_some(())
     };
@@ -130,6 +139,13 @@ async fn every_node_of_a_large_cluster_shows_the_leaders_report_on_copies() {
     for node in cluster.ids() {
         until("it shows the report", || shows_report(node)).await;
     }
+
+    let leader = cluster.leader().await;
+    let others = Vec::from_iter(cluster.ids().into_iter().filter(|id| *id != leader));
+    cluster.kill(leader);
+    cluster.kill(others[0]);
+    let findings = cluster.get(others[1], "/api/v1/findings").await.1;
+    assert!(findings.contains("copies_unchecked"), "without a leader: {findings}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
