@@ -81,12 +81,30 @@ async fn restore(
         rehearses.then(|| Rehearsal::new(&mut backup, config, directory)).transpose()?;
     let address = rehearsal.as_ref().map_or_else(|| config.advertised(), Rehearsal::address);
     let target = RestoreTarget { data: directory.join("data"), node: None, address };
-    let restored = restore_to(&backup, &target, SystemClock::new().wall_ms(), [0; 4]).await?;
+    let restored = restore_to(&backup, &target, SystemClock::new().wall_ms(), [0; 4]).await;
+    if !rehearses {
+        report_damage(&backup).await;
+    }
+
+    let restored = restored?;
     let outcome = match rehearsal {
         Some(rehearsal) => Some(rehearsal.run(&backup, &restored.contents).await?),
         None => None,
     };
     Ok((restored.contents, outcome))
+}
+
+async fn report_damage(backup: &Backup) {
+    match backup.report_damage().await {
+        Ok(false) => {}
+        Ok(true) => {
+            eprintln!("note: the next full backup uploads all images, and repairs the models")
+        }
+        Err(error) => eprintln!(
+            "warning: the next full backup may reuse a damaged object: {error}\n\
+             verify again with permission to delete, or delete the object first"
+        ),
+    }
 }
 
 /// Opens the backup at a URL or path, or else looks for it where the configuration backs up to.

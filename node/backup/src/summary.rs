@@ -52,6 +52,8 @@ impl Summaries {
     /// Counts the images of the readable ones among `backups`, and replaces the record.
     pub(super) fn record(folder: &Path, backups: &[PathBuf]) -> io::Result<()> {
         let mut summaries = Summaries::empty(folder);
+        // A failed listing must not be recorded as missing images.
+        summaries.stored = Some(images_in(&summaries.images_folder)?);
         let mut counted = BTreeMap::new();
         for backup in backups {
             if let Ok(summary) = summaries.of(backup) {

@@ -138,3 +138,26 @@ async fn the_folder_of_one_node_leads_to_the_newest_backup_of_its_cluster() {
     assert!(code == Some(1) && text.contains("damaged, and cannot be restored"), "{text}");
     assert_eq!(restore(&cluster, &from, &["--newest-complete"]).0, Some(0));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_backup_repairs_what_verify_has_found_though_its_size_and_time_are_the_same() {
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(setup(folder.path(), 1));
+    cluster.client_of(1).run(&small_cat(), |_, _| ()).await.unwrap();
+    let verify = || {
+        let mut command = Command::new(today());
+        command.args(["verify", "--json", "--config"]).arg(cluster.config(1)).output().unwrap()
+    };
+    cluster.cli(&["cluster", "backup", "--full"]);
+    let verified: serde_json::Value = serde_json::from_slice(&verify().stdout).unwrap();
+
+    let backup = Path::new(&verified["place"].as_str().unwrap()["file://".len()..]);
+    let image = backup.with_file_name("images").read_dir().unwrap().next().unwrap().unwrap();
+    let modified = image.metadata().unwrap().modified().unwrap();
+    let mut file = fs::File::options().write(true).open(image.path()).unwrap();
+    file.write_all(b"rot").and_then(|()| file.set_modified(modified)).unwrap();
+    assert_eq!(verify().status.code(), Some(1));
+
+    cluster.cli(&["cluster", "backup", "--full"]);
+    assert!(verify().status.success(), "{}", text_of(&verify()));
+}

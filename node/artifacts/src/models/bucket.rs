@@ -40,7 +40,8 @@ pub enum BucketError {
     Missing(String),
     /// The object with this URL has the wrong content.
     #[error(
-        "{0} is damaged; delete it, and a backup by a cluster that has the model uploads it again"
+        "{0} is damaged; after `atelier backup verify`, a full backup by a cluster that has the \
+         model replaces it"
     )]
     Damaged(String),
     /// No version, or more than one, has the requested name.

@@ -1,8 +1,8 @@
 //! Finds a backup in a bucket, and reads its state, images and models.
 
-use super::BucketError;
 use super::encryption::{DecryptError, Identities};
 use super::layout::{BACKUPS, Catalog, Done, IN_FLIGHT, Name, Piece, url};
+use super::{BucketError, reuse};
 use crate::file;
 use crate::owner::{Chosen, Found, Preference, choose, cluster_id_of, latest_lineage, passed_over};
 use crate::restore::{Backup, Origin, Pictures, RestoreError, Selected};
@@ -16,6 +16,7 @@ use futures_util::{StreamExt, stream};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Selects a backup in a bucket.
 #[derive(Default)]
@@ -39,6 +40,8 @@ pub(crate) struct Source {
     name: Name,
     identities: Option<Identities>,
     allows_missing: bool,
+    /// Whether an image or a model file had the wrong content.
+    has_found_damage: AtomicBool,
 }
 
 impl Backup {
@@ -84,6 +87,22 @@ impl Backup {
             false => Selected::Undecided(chosen.choices),
         })
     }
+
+    /// Makes the cluster's next full backup upload every image and read every model file, if a
+    /// restore or a check of this backup has found one of them damaged. Returns whether it did.
+    ///
+    /// # Errors
+    /// When the bucket refuses a deletion.
+    pub async fn report_damage(&self) -> Result<bool, BucketError> {
+        let Origin::Bucket(source) = &self.origin else { return Ok(false) };
+        if !source.has_found_damage.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+
+        // A new week may have begun during the reading.
+        let catalog = Catalog::read(&*source.store, &source.catalog.folder).await?;
+        reuse::forget(&*source.store, &catalog).await.map(|()| true)
+    }
 }
 
 impl Source {
@@ -106,7 +125,8 @@ impl Source {
         };
         let (catalog, name) = catalogs.into_iter().find_map(with_name).ok_or_else(no_backup)?;
         let Selection { identities, allows_missing, .. } = selection;
-        Ok((Source { store, catalog, name, identities, allows_missing }, chosen))
+        let has_found_damage = AtomicBool::new(false);
+        Ok((Source { store, catalog, name, identities, allows_missing, has_found_damage }, chosen))
     }
 
     async fn read(self, Chosen { place, mut notes, .. }: Chosen) -> Result<Backup, RestoreError> {
@@ -243,7 +263,10 @@ impl Source {
                     put(image, plain).await?;
                     continue;
                 }
-                Some(_) => (&mut found.damaged, "its content does not match its digest"),
+                Some(_) => {
+                    self.has_found_damage.store(true, Ordering::Relaxed);
+                    (&mut found.damaged, "its content does not match its digest")
+                }
                 None => (&mut found.missing, "it is missing"),
             };
             if !self.allows_missing && !done.missing_images.contains(&image.to_string()) {
@@ -269,6 +292,9 @@ impl Source {
             Some(directory) => models::download(&*self.store, state, directory).await.map(drop),
             None => models::verify(&*self.store, state, true).await,
         };
+        if matches!(read, Err(models::BucketError::Damaged(_))) {
+            self.has_found_damage.store(true, Ordering::Relaxed);
+        }
         match read {
             Ok(()) if state.registry().active.is_none() && self.done()?.missing_model_files > 0 => {
                 Ok(Some(

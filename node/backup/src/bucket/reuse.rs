@@ -2,7 +2,8 @@
 //!
 //! Each backup records a *fingerprint* of the objects that it stored: a hash of the name and of the
 //! storage's tag. An object is reused only while it has a recorded fingerprint. So a missing or
-//! damaged record costs an upload, and never an image.
+//! damaged record costs an upload, and never an image. A verification that finds damage deletes the
+//! records.
 
 use super::BucketError;
 use super::layout::{Catalog, IN_FLIGHT, Week};
@@ -83,6 +84,15 @@ impl<'a> Previous<'a> {
         let is_due = self.week.number.is_multiple_of(RENEWAL);
         Ok(!is_due && stored.values().all(|it| self.recorded.contains(it)))
     }
+}
+
+/// Deletes the records of the newest week. Damage in an earlier week may have been copied to it.
+pub(super) async fn forget(store: &dyn BlobStore, catalog: &Catalog) -> Result<(), BucketError> {
+    let Some((newest, _)) = catalog.newest() else { return Ok(()) };
+    for name in catalog.finished.keys().filter(|name| name.week == newest.week) {
+        store.delete(&name.fingerprints()).await?;
+    }
+    Ok(())
 }
 
 /// Returns the fingerprints of the objects below a directory, by name.

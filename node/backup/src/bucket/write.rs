@@ -38,7 +38,8 @@ impl BucketBackups {
         let (state_digest, state) = blocking(move || Ok((state.digest(), state))).await?;
 
         // Images first: a full store cannot collect them while they are pinned.
-        let mut uploads = plan.week.lacking(&*self.store, &images).await?;
+        let added = plan.week.lacking(&*self.store, &images).await?;
+        let mut uploads = added.clone();
         let mut reads_models_back = plan.kind == Kind::Full;
         if plan.kind == Kind::Full
             && let Some(previous) = Previous::read(&*self.store, catalog).await
@@ -56,8 +57,8 @@ impl BucketBackups {
         while catalog.finished.contains_key(&name) || catalog.unfinished.contains(&name) {
             name.made_ms += 1;
         }
-        let has_models = self.models.is_some() && missing_model_files == 0;
-        self.put_fingerprints(&name, plan.kind, &uploads, has_models).await?;
+        let has_models = plan.kind == Kind::Full && self.models.is_some();
+        self.put_fingerprints(&name, &added, has_models && missing_model_files == 0).await?;
 
         let count = images.len() as u64;
         let head = Head { cluster: self.cluster.clone(), node, made_ms, pictures: images };
@@ -163,27 +164,20 @@ impl BucketBackups {
         Ok(models::count_missing(&*self.store, state).await.unwrap_or(0).max(1) as u64)
     }
 
-    /// Records the objects that the next full backup may reuse.
+    /// Records the objects that the next full backup may reuse. Images that were there before this
+    /// attempt are left out, since they may be damaged.
     async fn put_fingerprints(
         &self,
         name: &Name,
-        kind: Kind,
-        uploads: &BTreeSet<Digest>,
+        added: &BTreeSet<Digest>,
         has_models: bool,
     ) -> Result<(), BucketError> {
-        if kind == Kind::Incremental && uploads.is_empty() {
-            return Ok(());
+        let mut record = Vec::new();
+        if !added.is_empty() {
+            let stored = fingerprints(&*self.store, &name.week.images()).await?;
+            record.extend(added.iter().filter_map(|it| stored.get(&name.week.image(*it))).copied());
         }
-
-        let stored = fingerprints(&*self.store, &name.week.images()).await?;
-        let mut record: Vec<_> = match kind {
-            Kind::Full => stored.into_values().collect(),
-            // The other images may have been damaged since they were stored.
-            Kind::Incremental => {
-                uploads.iter().filter_map(|it| stored.get(&name.week.image(*it))).copied().collect()
-            }
-        };
-        if kind == Kind::Full && has_models {
+        if has_models {
             record.extend(fingerprints(&*self.store, MODELS).await?.into_values());
         }
 

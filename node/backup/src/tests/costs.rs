@@ -79,6 +79,15 @@ async fn the_list_shows_what_was_deleted_or_damaged_since_the_last_backup() {
 }
 
 #[tokio::test]
+async fn a_failed_listing_of_the_images_is_not_recorded() {
+    let world = world();
+    let folder = back_up_twice(&world).await;
+    fs::rename(folder.join("pictures"), folder.join("away")).expect("moved");
+
+    crate::summary::Summaries::record(&folder, &[]).expect_err("the listing fails");
+}
+
+#[tokio::test]
 async fn the_list_is_right_without_readable_summaries() {
     let world = world();
     let folder = back_up_twice(&world).await;

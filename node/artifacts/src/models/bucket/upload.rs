@@ -3,6 +3,7 @@
 use super::layout::{Listing, Piece, done_name, encode_done, encode_version, version_name};
 use super::verify::inspect;
 use super::{BucketError, PIECES_IN_FLIGHT, lora_files};
+use crate::archive::url;
 use crate::models::store::Store;
 use crate::models::{Models, blocking};
 use atelier_ports::blobs::BlobStore;
@@ -11,6 +12,9 @@ use atelier_state::registry::{Blob, Version};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// How often an object is written before a wrong read-back counts as damage.
+const PUT_ATTEMPTS: usize = 3;
 
 /// What an upload has written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -127,7 +131,7 @@ async fn upload_file(
         .buffer_unordered(PIECES_IN_FLIGHT)
         .try_collect::<()>()
         .await?;
-    Ok(bucket.put(&done_name(blob), encode_done(blob, &outline)).await?)
+    put_verified(bucket, &done_name(blob), encode_done(blob, &outline)).await
 }
 
 async fn upload_piece(
@@ -136,7 +140,19 @@ async fn upload_piece(
     piece: Piece,
 ) -> Result<(), BucketError> {
     let data = models.store.locked(piece.blob.digest, move |store| read(store, piece)).await?;
-    Ok(bucket.put(&piece.name(), data).await?)
+    put_verified(bucket, &piece.name(), data).await
+}
+
+/// Stores an object and reads it back, because later backups rely on it without reading it.
+async fn put_verified(bucket: &dyn BlobStore, name: &str, data: Bytes) -> Result<(), BucketError> {
+    for _ in 0..PUT_ATTEMPTS {
+        bucket.put(name, data.clone()).await?;
+        if bucket.get(name).await?.as_ref() == Some(&data) {
+            return Ok(());
+        }
+    }
+    bucket.delete(name).await?;
+    Err(BucketError::Damaged(url(bucket, name)))
 }
 
 /// Reads a piece and checks it, so that a damaged local file never reaches the bucket. Blocks.

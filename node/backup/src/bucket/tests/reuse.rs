@@ -153,6 +153,32 @@ async fn damage_that_no_tag_shows_is_replaced_in_turn() {
 }
 
 #[tokio::test]
+async fn damage_that_a_verification_finds_is_replaced_by_the_next_full_backup() {
+    for is_model in [false, true] {
+        let (mut site, images) = Site::with_images(3, None).await;
+        let piece = site.add_lora().await;
+        site.back_up(true).await.expect("made");
+        let verify = async || {
+            let backup = site.fetch(at(ROOT)).await.expect("read");
+            let found = backup.check().await;
+            assert_eq!(backup.report_damage().await.expect("recorded"), found.is_err());
+            found.is_ok_and(|contents| contents.is_complete())
+        };
+        assert!(verify().await);
+        assert_eq!(site.uploads_of_full(None).await, 0);
+
+        let name = if is_model { piece } else { site.ending_in(images[0]).await.remove(0) };
+        let tag = blake3::hash(&site.damage(&name).await).to_string();
+        site.bucket.frozen_tags.lock().expect("unpoisoned").insert(name, tag);
+        assert!(!verify().await);
+        site.back_up(false).await.expect("made");
+
+        assert_eq!(site.uploads_of_full(None).await, 3);
+        assert!(verify().await);
+    }
+}
+
+#[tokio::test]
 async fn a_week_without_fingerprints_or_with_other_recipients_is_not_copied() {
     let (mut site, _) = Site::with_images(2, None).await;
     site.back_up(true).await.expect("made");
@@ -180,7 +206,7 @@ async fn failed_copies_are_uploaded_and_end_the_copying() {
 }
 
 #[tokio::test]
-async fn a_retry_replaces_the_remains_of_a_failed_copy_and_records_what_it_finds() {
+async fn a_retry_replaces_the_remains_of_a_failed_copy_and_vouches_only_for_its_own_images() {
     let (site, _) = Site::with_images(3, None).await;
     site.back_up(true).await.expect("made");
     site.bucket.copies_left.store(2, SeqCst);
@@ -190,6 +216,7 @@ async fn a_retry_replaces_the_remains_of_a_failed_copy_and_records_what_it_finds
     site.bucket.writes_left.store(i64::MAX, SeqCst);
 
     assert_eq!(site.uploads_of_full(None).await, 0);
+    assert_eq!(site.uploads_of_full(None).await, 2, "those that the failed attempt copied");
     assert_eq!(site.uploads_of_full(None).await, 0);
 }
 
@@ -219,6 +246,15 @@ async fn model_files_are_read_back_after_a_change_and_in_one_of_64_weeks() {
     site.back_up(false).await.expect("made");
     site.back_up(true).await.expect("made");
     assert_eq!(site.bucket.get(&piece).await, Ok(Some(intact)));
+}
+
+#[tokio::test]
+async fn a_model_file_that_is_stored_wrongly_is_written_again() {
+    let (mut site, _) = Site::with_images(0, None).await;
+    site.add_lora().await;
+    site.bucket.lossy_puts.store(1, SeqCst);
+
+    site.uploads_of_full(None).await;
 }
 
 #[tokio::test]
