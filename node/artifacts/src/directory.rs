@@ -190,6 +190,7 @@ impl Shelf for DirectoryShelf {
 
     fn note_hashed(&self, digest: Digest, bytes: Bytes) {
         let mut unread = self.unread.lock();
+        unread.retain(|(known, _)| *known != digest);
         unread.extend((bytes.len() <= UNREAD_FILE_BYTES_MAX).then_some((digest, bytes)));
         if unread.len() > UNREAD_FILES_MAX {
             unread.pop_front();

@@ -280,7 +280,7 @@ impl Artifacts {
 
     async fn put_owned(&self, owners: Vec<FileOwner>, bytes: Bytes) -> Result<Digest, KeepError> {
         let digest = name_of(&bytes).await?;
-        let transfer = self.begin_transfer(Transfer { digest, owners, uploader: None })?;
+        let transfer = self.begin_transfer(digest, owners, None)?;
         self.store(&transfer, bytes).await?;
         Ok(digest)
     }
@@ -300,8 +300,7 @@ impl Artifacts {
         let mut owners = Vec::from_iter(owners::decoded(records));
         // An earlier release sends no records.
         owners.extend(uploader.filter(|_| records.is_empty()).map(|it| self.uploaded_by(it)));
-        let transfer = Transfer { digest: expected, owners, uploader: None };
-        let transfer = self.begin_transfer(transfer).map_err(KeepError::from)?;
+        let transfer = self.begin_transfer(expected, owners, None).map_err(KeepError::from)?;
 
         let got = name_of(&bytes).await?;
         if got != expected {
@@ -346,7 +345,7 @@ impl Artifacts {
             wait = self.copy_wait(job);
         }
 
-        let transfer = self.begin_transfer(Transfer { digest, owners, uploader: None })?;
+        let transfer = self.begin_transfer(digest, owners, None)?;
         self.replicate(&transfer, bytes, None, wait).await
     }
 

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::MutexGuard;
 
@@ -29,6 +30,8 @@ pub(crate) struct Transfer {
     pub(crate) owners: Vec<FileOwner>,
     /// The tenant against whose upload limit the receivers count it.
     pub(crate) uploader: Option<Arc<str>>,
+    /// Whether it waits to write this node's copy. Transfers of one file share a write.
+    is_unwritten: AtomicBool,
 }
 
 /// The transfers and the deletions of this node.
@@ -148,15 +151,20 @@ impl Artifacts {
     ///
     /// # Errors
     /// If an erasure covers all of its owners. Its receiver may have cleared that erasure already.
-    pub(crate) fn begin_transfer(&self, transfer: Transfer) -> Result<Arc<Transfer>, ShelfError> {
-        let transfer = Arc::new(transfer);
+    pub(crate) fn begin_transfer(
+        &self,
+        digest: Digest,
+        owners: Vec<FileOwner>,
+        uploader: Option<Arc<str>>,
+    ) -> Result<Arc<Transfer>, ShelfError> {
+        let transfer = Arc::new(Transfer { digest, owners, uploader, is_unwritten: false.into() });
         let mut transfers = self.traffic.transfers.lock();
         transfers.retain(|known| known.strong_count() > 0);
         transfers.push(Arc::downgrade(&transfer));
         drop(transfers);
 
-        let (state, Transfer { digest, owners, .. }) = (self.state(), &*transfer);
-        if !owners.is_empty() && owners.iter().all(|owner| owner.is_erased(&state, *digest)) {
+        let (state, owners) = (self.state(), &transfer.owners);
+        if !owners.is_empty() && owners.iter().all(|owner| owner.is_erased(&state, digest)) {
             let what = format!("cannot store {digest}");
             return Err(ShelfError::Medium { what, error: "it is being erased".to_owned() });
         }
@@ -166,20 +174,32 @@ impl Artifacts {
     /// Writes a file to this node's store, after its owners.
     pub(crate) async fn write(&self, transfer: &Transfer, bytes: Bytes) -> Result<(), ShelfError> {
         let (shelf, digest, length) = (&self.parts.shelf, transfer.digest, bytes.len() as u64);
-        let _lock = self.traffic.lock(digest).await;
         if transfer.owners.is_empty() {
+            let _lock = self.traffic.lock(digest).await;
             return shelf.put(digest, bytes).await;
         }
 
+        transfer.is_unwritten.store(true, Ordering::Relaxed);
+        let _lock = self.traffic.lock(digest).await;
+        if !transfer.is_unwritten.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let mut group = self.traffic.transfers();
+        group.retain(|it| it.digest == digest && it.is_unwritten.load(Ordering::Relaxed));
+        let added = Vec::from_iter(group.iter().flat_map(|it| it.owners.iter().cloned()));
+
         let before = self.owners_here(digest).await?;
-        self.set_owners(digest, &merged(&self.state(), &before, &transfer.owners)).await?;
+        self.set_owners(digest, &merged(&self.state(), &before, &added)).await?;
         if let Err(error) = shelf.put(digest, bytes.clone()).await {
             // The first error says more.
             let _ = self.set_owners(digest, &before).await;
             return Err(error);
         }
         shelf.note_hashed(digest, bytes);
-        self.lease_files.note(transfer, length);
+        for written in group {
+            written.is_unwritten.store(false, Ordering::Relaxed);
+            self.lease_files.note(&written, length);
+        }
         Ok(())
     }
 

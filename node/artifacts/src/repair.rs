@@ -10,7 +10,7 @@ mod schedule;
 use super::copies::Goal;
 use super::inventory::{Care, Need, Owner};
 use super::models::blocking;
-use super::owners::{FileOwner, Holder, Transfer};
+use super::owners::{FileOwner, Holder};
 use super::{Artifacts, FetchError};
 use atelier_ports::RaftStatus;
 use atelier_ports::blob_store::ShelfError;
@@ -88,9 +88,8 @@ impl Artifacts {
             }
         } else {
             let owners = self.owners_for(need).await;
-            let transfer = Transfer { digest: need.digest, owners, uploader: None };
             let transfer = self
-                .begin_transfer(transfer)
+                .begin_transfer(need.digest, owners, None)
                 .map_err(|it| CopyError::NotTaken(format!(" ({it})")))?;
             let bytes = self.fetch(need.digest).await?;
             self.copy(&transfer, &bytes, status, goal, holders, pending()).await;

@@ -151,8 +151,8 @@ impl Artifacts {
         let fitted = original.filter(|original| *original != digest).map(Holder::FittedFrom);
         let fitted = fitted.map(|holder| FileOwner { tenant: tenant.into(), holder });
         let owners = Vec::from_iter(fitted.into_iter().chain([self.uploaded_by(tenant)]));
-        let transfer = Transfer { digest, owners, uploader: Some(tenant.into()) };
-        let transfer = self.begin_transfer(transfer).map_err(KeepError::from)?;
+        let transfer =
+            self.begin_transfer(digest, owners, Some(tenant.into())).map_err(KeepError::from)?;
 
         let (_reservation, refusal) = match self.reserve(tenant, digest, length, false).await {
             Ok(reservation) => (reservation, None),

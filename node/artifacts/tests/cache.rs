@@ -74,8 +74,11 @@ impl Node {
 
     /// Runs a kept job, and returns its image's digest.
     async fn generate(&self, number: u8) -> Digest {
-        let (job, digest) =
-            (JobId(number.into()), self.artifacts.put(image(number)).await.unwrap());
+        self.generate_as(JobId(number.into()), image(number)).await
+    }
+
+    async fn generate_as(&self, job: JobId, image: Bytes) -> Digest {
+        let digest = self.artifacts.put(image).await.unwrap();
         self.apply(&Command::Submit(submit(job)));
         let assigned = self.apply(&Command::Assign(Assign { job, node: NODE, incarnation: 1 }));
         let Reply::Assigned { token } = assigned else { panic!("{assigned:?}") };
@@ -219,6 +222,25 @@ async fn between_surveys_the_leader_checks_only_what_was_unsafe() {
     node.parts.shelf.put(first, image(1)).await.unwrap();
     assert_eq!(missing_after(15).await, 0);
     assert_eq!(missing_after(300).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_image_stays_missing_when_one_of_the_jobs_that_share_it_is_deleted() {
+    let (leader, addresses) = (Some(NODE), [(NODE, String::new())].into());
+    let status =
+        RaftStatus { node: NODE, leader, is_leader: true, addresses, ..Default::default() };
+    let node = Node::with_status(status);
+    node.apply(&Command::RaiseFeatures(RaiseFeatures { level: features::RECORDED_FACTS }));
+    node.generate_as(JobId(1), image(1)).await;
+    node.parts.shelf.remove(node.generate_as(JobId(2), image(1)).await).await.unwrap();
+    tokio::spawn(node.artifacts.clone().run_collector(CancellationToken::new()));
+    tokio::time::sleep(Duration::from_secs(5)).await;
+
+    let accepted = node.view.borrow().state.job(JobId(1)).unwrap().accepted;
+    node.apply(&Command::Delete(vec![(JobId(1), accepted)]));
+    tokio::time::sleep(Duration::from_secs(30)).await;
+
+    assert_eq!(node.artifacts.last_report().unwrap().missing, 1);
 }
 
 #[tokio::test]

@@ -131,6 +131,7 @@ impl Artifacts {
     /// |---|---|
     /// | It is elected, or a member or a label changes, or a member fails or returns | Everything |
     /// | The collection interval has passed | Everything |
+    /// | A job with a missing blob is deleted, since other jobs may share that blob | Everything |
     /// | Something was unsafe, and [`REPEAT_MIN`] has passed | That, and the registry |
     pub(crate) async fn run_reports(&self) {
         let clock = &self.parts.clock;
@@ -146,8 +147,10 @@ impl Artifacts {
 
             let (conditions, begun) =
                 (Some((self.goal(&status), self.unresponsive())), clock.now());
-            let is_survey = conditions != seen || begun >= survey_due;
             let is_recheck = !at_risk.is_empty() && begun >= recheck_due;
+            let is_survey = conditions != seen
+                || begun >= survey_due
+                || (is_recheck && self.reports_deleted_job_as_missing());
             if !(is_survey || is_recheck) || !status.follows_closely() {
                 continue;
             }
@@ -164,6 +167,12 @@ impl Artifacts {
             *self.last_report.lock() = Some(Arc::new(Report { surveyed_at, ..report }));
             seen = conditions;
         }
+    }
+
+    fn reports_deleted_job_as_missing(&self) -> bool {
+        let (state, Some(report)) = (self.state(), self.last_report()) else { return false };
+        let missing = report.items.iter().filter(|item| item.condition == Condition::Missing);
+        missing.filter_map(|item| item.owner.job()).any(|job| state.job(job).is_none())
     }
 }
 

@@ -15,6 +15,7 @@ use atelier_state::{
     ArtifactRef, Assign, Author, Command, Complete, JobId, LogIndex, NodeId, RaiseFeatures,
     RegisterNode, Reply, Submit,
 };
+use futures_util::FutureExt;
 use tokio::sync::watch;
 
 const NODE: NodeId = NodeId(1);
@@ -141,6 +142,25 @@ async fn a_store_that_one_tenants_results_fill_takes_the_inputs_of_another() {
     let workflow = || Bytes::from_static(b"{}");
     assert_eq!(node.artifacts.keep_upload("a", workflow()).await, Err(UploadError::NoSpace));
     node.artifacts.keep_upload("b", workflow()).await.expect("it has stored nothing");
+}
+
+#[tokio::test]
+async fn transfers_that_share_a_write_all_own_the_file_but_one_without_its_bytes_does_not() {
+    let node = Node::new();
+    let (artifacts, digest) = (&node.artifacts, crate::digest_of(&image(1)).await);
+    let transfers = ["a", "b", "c"].map(|tenant| {
+        artifacts.begin_transfer(digest, vec![artifacts.uploaded_by(tenant)], None).expect("begun")
+    });
+    let lock = artifacts.traffic.lock(digest).await;
+    let mut first = Box::pin(artifacts.write(&transfers[0], image(1)));
+    let mut second = Box::pin(artifacts.write(&transfers[1], image(1)));
+    assert!((&mut first).now_or_never().is_none() && (&mut second).now_or_never().is_none());
+    drop(lock);
+
+    first.await.expect("written");
+    let owners = artifacts.owners_here(digest).await.expect("listed");
+    assert_eq!(Vec::from_iter(owners.iter().map(|it| &*it.tenant)), ["a", "b"]);
+    second.await.expect("written");
 }
 
 #[tokio::test]

@@ -3,8 +3,8 @@
 use crate::support::*;
 use atelier_artifacts::{ArtifactParts, ArtifactSettings, Artifacts};
 use atelier_cluster::liveness::LivenessTable;
-use atelier_ports::Log;
 use atelier_ports::blob_store::{MemoryShelf, Shelf, ShelfError};
+use atelier_ports::{Clock, Log};
 use atelier_state::command::RaiseFeatures;
 use atelier_state::limits::FEATURES;
 use atelier_state::{Command, Digest, JobId, NodeId, Submit};
@@ -83,7 +83,28 @@ async fn a_job_with_a_time_limit_does_not_spend_it_on_a_slow_copy() {
     assert_eq!(kept.unwrap().holders, [NodeId(1)]);
 }
 
+#[tokio::test]
+async fn the_second_copy_does_not_wait_for_the_first() {
+    let (pair, listener) = Pair::new().await;
+    pair.learner.serve(listener);
+    let shelf = Arc::new(FaultyShelf { hangs: true, ..FaultyShelf::new(pair.parts.clock.clone()) });
+    let parts = ArtifactParts { shelf, ..pair.parts.clone() };
+    let voter = Artifacts::new(parts, ArtifactSettings::new(CLUSTER));
+
+    let copied = async {
+        while pair.disk.list().await.unwrap().is_empty() {
+            sleep(ms(10)).await;
+        }
+    };
+
+    tokio::select! {
+        kept = voter.keep("a result".into()) => panic!("its own disk hangs: {kept:?}"),
+        copied = timeout(TEST_MAX, copied) => copied.expect("the learner has its copy"),
+    }
+}
+
 struct Pair {
+    parts: ArtifactParts,
     cluster: Arc<PerfectCluster>,
     voter: Arc<Artifacts>,
     learner: Arc<TestPeer>,
@@ -98,10 +119,7 @@ impl Pair {
         let log = cluster.log_at(1, "http://127.0.0.1:1");
 
         let (listener, address) = listener().await;
-        let disk = Arc::new(FaultyShelf {
-            stored: MemoryShelf::new(clock.clone()),
-            refused: Mutex::default(),
-        });
+        let disk = Arc::new(FaultyShelf::new(clock.clone()));
         let liveness = LivenessTable::new(LEASE);
         let learner =
             TestPeer::with(cluster.log_at(2, &address), clock.clone(), disk.clone(), liveness);
@@ -116,8 +134,8 @@ impl Pair {
             view: log.view(),
             clock,
         };
-        let voter = Arc::new(Artifacts::new(parts, ArtifactSettings::new(CLUSTER)));
-        (Pair { cluster, voter, learner, disk }, listener)
+        let voter = Arc::new(Artifacts::new(parts.clone(), ArtifactSettings::new(CLUSTER)));
+        (Pair { parts, cluster, voter, learner, disk }, listener)
     }
 
     /// Stores files of these sizes, and returns them in the order of their repair.
@@ -140,11 +158,18 @@ impl Pair {
 struct FaultyShelf {
     stored: MemoryShelf,
     refused: Mutex<BTreeSet<Digest>>,
+    hangs: bool,
+}
+
+impl FaultyShelf {
+    fn new(clock: Arc<dyn Clock>) -> FaultyShelf {
+        FaultyShelf { stored: MemoryShelf::new(clock), refused: Mutex::default(), hangs: false }
+    }
 }
 
 impl Shelf for FaultyShelf {
     fn put(&self, digest: Digest, bytes: Bytes) -> BoxFuture<'_, Result<(), ShelfError>> {
-        if bytes.len() == ENDLESS_BYTES {
+        if self.hangs || bytes.len() == ENDLESS_BYTES {
             return Box::pin(pending());
         }
         if self.refused.lock().unwrap().contains(&digest) {
