@@ -15,6 +15,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Files that wait for one sync. More unwritten data would delay the syncs of the log.
 const UNSYNCED_MAX: usize = 8;
+/// The temporary name of a replacement. No snapshot names it, so `retain` deletes what a crash leaves.
+const SPARE: Digest = Digest([0; 32]);
 
 /// The segments of one node.
 pub(super) struct SegmentFiles {
@@ -62,6 +64,15 @@ impl SegmentFiles {
         Ok(())
     }
 
+    /// Replaces a file in one step: the current snapshot may name it, and it may be intact.
+    fn replace(&self, digest: Digest, bytes: &[u8]) -> io::Result<()> {
+        self.write(SPARE, bytes)?;
+        File::open(self.path(SPARE))?.sync_all()?;
+        fs::rename(self.path(SPARE), self.path(digest))?;
+        lock(&self.sizes).remove(&SPARE);
+        Ok(())
+    }
+
     fn sync_directories(&self) -> io::Result<()> {
         let mut directories = self.directory.ancestors().take(2).filter(|it| Path::exists(it));
         directories.try_for_each(|directory| File::open(directory)?.sync_all())
@@ -80,10 +91,12 @@ impl SegmentStore for SegmentFiles {
     fn put(&self, digest: Digest, bytes: &[u8]) -> Result<(), StoreError> {
         // It is read back, because a file that has rotted would else stay in every later snapshot.
         let is_known = lock(&self.sizes).contains_key(&digest);
-        if is_known && fs::read(self.path(digest)).is_ok_and(|found| found == bytes) {
-            return Ok(());
-        }
-        self.write(digest, bytes).map_err(|error| self.failed(&error))
+        let written = match is_known {
+            true if fs::read(self.path(digest)).is_ok_and(|found| found == bytes) => Ok(()),
+            true => self.replace(digest, bytes),
+            false => self.write(digest, bytes),
+        };
+        written.map_err(|error| self.failed(&error))
     }
 
     fn sync(&self) -> Result<(), StoreError> {

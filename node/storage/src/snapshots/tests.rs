@@ -89,6 +89,23 @@ fn a_damaged_or_missing_segment_is_refused_and_the_next_snapshot_replaces_it() {
 }
 
 #[test]
+fn a_segment_is_replaced_without_a_write_to_the_file_that_the_last_snapshot_names() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let store = SledStore::open(directory.path()).expect("open");
+    let (mut snapshots, _) = Snapshots::load(&store).expect("load");
+    let bytes = noise(1, 500_000);
+    save(&mut snapshots, &store, &bytes, 1_000);
+    let (before, link) = (files(directory.path()), directory.path().join("link"));
+    fs::hard_link(before.first().expect("a segment"), &link).expect("link");
+    fs::write(&link, "misread").expect("write");
+
+    save(&mut snapshots, &store, &bytes, 1_000);
+
+    assert_eq!(fs::read(link).expect("read"), b"misread");
+    assert_eq!(files(directory.path()), before);
+}
+
+#[test]
 fn an_interrupted_snapshot_leaves_the_last_one_and_its_segments_go_with_the_next() {
     let directory = tempfile::tempdir().expect("a directory");
     let store = SledStore::open(directory.path()).expect("open");
