@@ -49,7 +49,8 @@ pub(crate) fn list_jobs(
     // One job beyond the limit shows that there is another page.
     let (mut jobs, total) = page_of(state, &search, &cursor, limit + 1, find);
     // During an upgrade, the next page may be read from a node that cannot parse a total.
-    let carries_total = !filter.is_indexed() && state.features() >= features::CAUSES;
+    let carries_total =
+        !filter.is_indexed() && !filter.skips_count() && state.features() >= features::CAUSES;
     let next = match jobs.len() > limit {
         true => cursor.place.next(jobs[limit - 1], carries_total.then_some(total)),
         false => String::new(),

@@ -21,7 +21,7 @@ export interface Entry {
 }
 
 interface Source {
-  list: (after: string | null, limit: number) => Promise<Page>;
+  list: (after: string | null, limit: number, isRefresh: boolean) => Promise<Page>;
   pageJobs: number;
   /** Receives the entries that the server no longer lists. */
   onGone?: (entries: Entry[]) => void;
@@ -33,7 +33,7 @@ export class Feed {
   readonly next = signal<string | null | undefined>(undefined);
   readonly error = signal<ApiError | null>(null);
   readonly damaged = signal<string[]>([]);
-  /** The length of the server's list at the last read. */
+  /** The length of the server's list at the last read that counted it. */
   total = 0;
   private edits = 0;
   private queue = Promise.resolve();
@@ -56,7 +56,7 @@ export class Feed {
   loadWhile(isNeeded: () => boolean): Promise<void> {
     return this.enqueue(async () => {
       while (this.canLoad && isNeeded()) {
-        await this.read(this.entries.value.length, this.next.value ?? null, Infinity);
+        await this.read(this.entries.value.length, this.next.value ?? null);
       }
     });
   }
@@ -83,8 +83,11 @@ export class Feed {
     return this.queue;
   }
 
-  /** Replaces entries from `start`, until a page reaches `oldestMs` and ends in a known job. */
-  private async read(start: number, cursor: string | null, oldestMs: number, limit?: number) {
+  /**
+   * Replaces entries from `start`, until a page reaches `oldestMs` and ends in a known job.
+   * Without `oldestMs`, it adds one page.
+   */
+  private async read(start: number, cursor: string | null, oldestMs?: number, limit?: number) {
     const [edits, readAt] = [this.edits, performance.now()];
     const known = this.entries.value.slice(start);
     const positions = new Map(known.map(({ job }, position) => [job.id, position]));
@@ -92,7 +95,7 @@ export class Feed {
     const fresh: Entry[] = [];
     let [after, size, images] = [cursor, limit ?? this.source.pageJobs, 0];
     for (;;) {
-      const page = await this.source.list(after, size);
+      const page = await this.source.list(after, size, oldestMs !== undefined);
       if (edits !== this.edits) return;
       this.noteStatus(page);
       const last = page.jobs.at(-1);
@@ -106,13 +109,13 @@ export class Feed {
       if (after === null || images >= IMAGES_MAX || (joint === undefined && lastMs < endMs)) {
         return this.splice(start, known.length, fresh, after);
       }
-      if (joint !== undefined && lastMs <= oldestMs) {
+      if (joint !== undefined && lastMs <= (oldestMs ?? Infinity)) {
         return this.splice(start, joint + 1, fresh, this.next.value);
       }
     }
   }
 
-  private noteStatus({ jobs, total = 0, damaged = [] }: Page): void {
+  private noteStatus({ jobs, total = this.total, damaged = [] }: Page): void {
     this.total = total;
     const unrepaired = this.damaged.value.filter((id) => !jobs.some((job) => job.id === id));
     this.damaged.value = [...new Set([...unrepaired, ...damaged])];

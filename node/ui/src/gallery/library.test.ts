@@ -55,6 +55,13 @@ it("opening and polling take one request each, however much is loaded", async ()
   expect(shown(library)).toEqual(ids(live));
 });
 
+it("a search is shown without a count, and its polls count to find deletions", async () => {
+  const library = await open("all", 0, "a");
+  await library.poll();
+  const counts = vi.mocked(listSucceeded).mock.calls.map((call) => call[3]);
+  expect(counts.slice(0, 2)).toEqual([false, true]);
+});
+
 it("a burst of several pages leaves no gap, also if all finish in one millisecond", async () => {
   const library = await open();
   live.unshift(...jobs(11_777, 11_001, { finished_ms: 11_000 }));

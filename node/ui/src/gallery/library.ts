@@ -23,7 +23,7 @@ const SEARCH_PAGES = 3;
 
 export class Library {
   readonly live = new Feed({
-    list: (after, limit) => listSucceeded(this.search, after, limit),
+    list: (after, limit, isRefresh) => listSucceeded(this.search, after, limit, isRefresh),
     pageJobs: 200,
     onGone: (entries) => this.noteGone(entries),
   });

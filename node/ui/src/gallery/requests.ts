@@ -9,17 +9,26 @@ const KEPT_TIMEOUT_MS = 40_000;
 export interface Page {
   jobs: Job[];
   next: string | null;
-  /** Only in the list of succeeded jobs. */
+  /** Only in the list of succeeded jobs, if it was counted. */
   total?: number;
   /** Ids of unreadable entries; only in the list of kept jobs. */
   damaged?: string[];
 }
 
-export function listSucceeded(search: string, after: string | null, limit: number): Promise<Page> {
+/** Counting the matches of a new search reads every job, so `counts` should be set only if needed. */
+export async function listSucceeded(
+  search: string,
+  after: string | null,
+  limit: number,
+  counts: boolean,
+): Promise<Page> {
   const query = new URLSearchParams({ phase: "succeeded", limit: String(limit), stale: "1" });
   if (search) query.set("search", search);
   if (after) query.set("after", after);
-  return call(`/api/v1/jobs?${query}`);
+  if (counts || !search) return call(`/api/v1/jobs?${query}`);
+
+  const { jobs, next } = await call<Page>(`/api/v1/jobs?${query}&count=false`);
+  return { jobs, next };
 }
 
 export function listKept(after: string | null, limit: number): Promise<Page> {

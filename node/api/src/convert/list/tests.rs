@@ -176,9 +176,12 @@ fn a_list_without_a_count_stops_at_the_end_of_its_page() {
     let counted = list_jobs(&state, &Identity::Node, &request, &filter).expect("valid");
 
     VISITED.set(0);
-    let page =
-        list_jobs(&state, &Identity::Node, &request, &filter.without_count()).expect("valid");
+    let page = list_jobs(&state, &Identity::Node, &request, &filter.clone().without_count())
+        .expect("valid");
 
     assert_eq!(page.jobs, counted.jobs);
     assert!(!page.next.is_empty() && VISITED.get() < 4 * LIMIT, "{}", VISITED.get());
+    let request = wire::ListJobsRequest { after: page.next, ..request };
+    let second = list_jobs(&state, &Identity::Node, &request, &filter).expect("valid");
+    assert_eq!(second.total, counted.total);
 }
