@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use crate::support::models::text_of;
 use crate::support::{Cluster, PATIENCE, Setup, command_line, ends, picture};
 use atelier_client::{Client, Member, Role};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -161,6 +162,21 @@ async fn at_a_round_trip_of_400_ms_the_cluster_names_timers_that_work() {
     cluster.client_of(1).submit_request(&picture("a cat", 1, 1)).await.unwrap();
     while !cluster.client_of(2).members().await.unwrap().iter().all(|member| member.alive) {
         assert!(restarted.elapsed() < PATIENCE, "a follower never gets the leader's opinion");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_long_timers_a_node_without_a_quorum_still_gives_its_status() {
+    let settings = "[raft]\nheartbeat_ms = 500\nelection_ms_min = 1900\nelection_ms_max = 2000\n";
+    let setup = Setup { engine: false, settings: settings.to_owned(), ..Setup::default() };
+    let mut cluster = Cluster::start(setup);
+    cluster.leader().await;
+    cluster.kill(2);
+    cluster.kill(3);
+
+    for command in ["status", "doctor"] {
+        let text = text_of(&cluster.run_cli(&[command]));
+        assert!(text.contains("quorum") && !text.contains("no node responds"), "{text}");
     }
 }
 

@@ -67,7 +67,8 @@ impl Diagnostics {
         );
         facts.visits = [own].into_iter().chain(others).collect();
         let leader = facts.visits.iter().find(|visit| status.leader == Some(NodeId(visit.node)));
-        facts.copies = surveyed.or_else(|| Some(leader?.reply.copies.clone())).unwrap_or_default();
+        let reported = leader.map(|it| it.reply.copies.clone()).filter(|it| !it.is_empty());
+        facts.copies = surveyed.or(reported).unwrap_or_else(copies_unchecked);
         facts.unformed = unformed(&status, &facts.visits);
         facts
     }
@@ -79,10 +80,7 @@ impl Diagnostics {
         }
 
         let findings = self.clock.timeout(DEADLINE, self.inventory.polled_copy_findings()).await;
-        Some(findings.unwrap_or_else(|| {
-            let (found, fix) = (text::copies_unchecked(), text::fix_copies_unchecked());
-            vec![warning(text::check_copies(), found, fix)]
-        }))
+        Some(findings.unwrap_or_else(copies_unchecked))
     }
 
     /// Reads what the caller could also read from other routes.
@@ -163,4 +161,8 @@ fn unformed(status: &RaftStatus, visits: &[Visit]) -> Option<Unformed> {
         list.push(address.unwrap_or_else(|| format!("node {}", visit.node)));
     }
     Some(unformed)
+}
+
+fn copies_unchecked() -> Vec<wire::Finding> {
+    vec![warning(text::check_copies(), text::copies_unchecked(), text::fix_copies_unchecked())]
 }

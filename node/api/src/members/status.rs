@@ -29,7 +29,7 @@ impl Members {
         wants_digest: bool,
     ) -> Result<wire::StatusReply, Status> {
         let operation = async {
-            let opinions = self.replica.opinions_of(roster).await;
+            let opinions = self.replica.prompt_opinions_of(roster).await;
             let (view, raft) = (self.replica.view(), self.replica.raft_status());
             let members = convert::members_of(roster, &raft, &view.state, &opinions);
             let tenant = context.principal.identity.confined_to();

@@ -5,6 +5,10 @@ use crate::convert::MemberLiveness;
 use crate::members::Roster;
 use atelier_state::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The CLI takes a node for down if its status takes 2 s.
+const PROBED_WAIT_MAX: Duration = Duration::from_millis(1_500);
 
 impl Replica {
     /// Returns the live nodes; only this one if no leader responds.
@@ -19,6 +23,22 @@ impl Replica {
     }
 
     pub(crate) async fn opinions_of(&self, roster: Roster) -> BTreeMap<NodeId, MemberLiveness> {
+        self.opinions_within(roster, self.opinions_max).await
+    }
+
+    /// As [`Replica::opinions_of`], but soon enough for a client that probes this node's status.
+    pub(crate) async fn prompt_opinions_of(
+        &self,
+        roster: Roster,
+    ) -> BTreeMap<NodeId, MemberLiveness> {
+        self.opinions_within(roster, self.opinions_max.min(PROBED_WAIT_MAX)).await
+    }
+
+    async fn opinions_within(
+        &self,
+        roster: Roster,
+        within: Duration,
+    ) -> BTreeMap<NodeId, MemberLiveness> {
         let own = || {
             BTreeMap::from([(
                 self.raft_status().node,
@@ -29,6 +49,6 @@ impl Replica {
                 },
             )])
         };
-        self.leader.opinions_of(roster, self.opinions_max).await.unwrap_or_else(|_| own())
+        self.leader.opinions_of(roster, within).await.unwrap_or_else(|_| own())
     }
 }
