@@ -11,6 +11,9 @@ use atelier_state::{Digest, Job, features};
 use bytes::Bytes;
 use tonic::Status;
 
+/// A digest that no file has.
+const NO_FILE: Digest = Digest([0; 32]);
+
 /// Whose files a read may return.
 #[derive(Clone)]
 enum Viewer {
@@ -144,7 +147,7 @@ impl Results {
     }
 
     /// Fetches an artifact that the caller's tenant has uploaded or that one of its jobs names.
-    /// Any other is [`FetchError::NotFound`].
+    /// Any other fails like one that does not exist.
     ///
     /// # Errors
     /// UNAVAILABLE if this node cannot catch up to find out whose it is.
@@ -168,6 +171,13 @@ impl Results {
         };
         if is_visible || self.use_of(context, Viewer::of(context), digest).await? == Use::Visible {
             return Ok(fetched);
+        }
+
+        // While a node is down, an unknown file is unavailable, so another tenant's must be too.
+        if !matches!(fetched, Err(FetchError::NotFound(_)))
+            && let Err(FetchError::Unavailable { silent, .. }) = self.artifacts.fetch(NO_FILE).await
+        {
+            return Ok(Err(FetchError::Unavailable { digest, silent }));
         }
         Ok(Err(FetchError::NotFound(digest)))
     }

@@ -96,6 +96,22 @@ fn an_erased_tenant_leaves_no_trace_although_a_node_was_down() {
 }
 
 #[test]
+fn while_a_node_is_down_another_tenants_file_looks_like_an_erased_one() {
+    let Some(mut cluster) = toy() else { return };
+    let made = cluster.http(PRIMARY, &cluster.admin_key, "/api/v1/jobs", Some(&request("a logo")));
+    let made: Value = serde_json::from_slice(&made.1).unwrap();
+    let path = format!("/api/v1/jobs/{}", made["id"].as_str().unwrap());
+    let image = eventually("it ends", || cluster.get(PRIMARY, &path)["images"].get(0).cloned());
+    cluster.kill(&[STANDBY]);
+
+    let [foreign, unknown] = [image["digest"].as_str().unwrap(), &"7".repeat(64)].map(|digest| {
+        cluster.http(PRIMARY, &cluster.app_key, &format!("/api/v1/artifacts/{digest}"), None).0
+    });
+
+    assert_eq!((foreign, unknown), (503, 503));
+}
+
+#[test]
 fn one_kept_job_is_taken_down_with_its_signed_link() {
     let Some(cluster) = toy() else { return };
     let (other, image) = keep(&cluster, request("a cat"));
