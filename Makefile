@@ -245,12 +245,12 @@ bench-region: tools ## Measure region failover at a 30 ms round trip, and throug
 	@$(BENCH) region
 	@$(BENCH) entrance
 
-bench-engine: tools ## Compare each stage with PyTorch, on the CPU and on a GPU if there is one: make bench-engine PYTHON=python3 ONLY=full|estimate EDGES=256 RUNS=1
+bench-engine: tools ## Compare each stage with PyTorch, on the CPU and on a GPU if there is one: make bench-engine PYTHON=python3 ONLY=full|estimate EDGES=256 ROUNDS=3 WEIGHTS=Q4_K_M
 ifeq ($(ONLY),full)
 	@cargo build --release --locked --workspace --bin checkpoint --example stages
 	@"$(PYTHON)" node/bench/python/full.py --programs "$(BIN)" --directory "$(or $(CHECKPOINTS),$(BIN)/checkpoints)" \
 		$(LAYERS:%=--layers %) $(RUNS:%=--runs %) $(if $(EDGES),--edges $(EDGES)) $(if $(KEEP),--keep $(KEEP)) \
-		$(if $(SDCPP),--sdcpp $(filter-out none,$(SDCPP)))
+		$(ROUNDS:%=--rounds %) $(if $(WEIGHTS),--weights $(WEIGHTS)) $(if $(SDCPP),--sdcpp $(filter-out none,$(SDCPP)))
 else ifeq ($(ONLY),estimate)
 	@"$(PYTHON)" node/bench/python/roofline.py
 else

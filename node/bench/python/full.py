@@ -1,8 +1,9 @@
 """Compares a model of the real widths with diffusers, stable-diffusion.cpp, MKL and oneDNN.
 
-`make bench-engine ONLY=full` prints the speed and memory at full size, from one run. It needs the
-packages in node/diffusion/toy/requirements.txt, and unmodified stable-diffusion.cpp with
-llamafile's matrix kernels, which its default build leaves out:
+`make bench-engine ONLY=full` prints the speed and memory at full size. In each round, every engine
+runs once; a ratio compares two times of one round. It needs the packages in
+node/diffusion/toy/requirements.txt, and unmodified stable-diffusion.cpp with llamafile's matrix
+kernels, which its default build leaves out:
 
     CMAKE_ARGS="-DGGML_LLAMAFILE=ON -DGGML_NATIVE=ON" pip install stable-diffusion-cpp-python==0.4.7
 
@@ -10,21 +11,26 @@ With `LAYERS=4` the model fits in F32 too, and the error of each precision is pr
 stable-diffusion.cpp is then left out, since it loads only the full size.
 
 The checkpoints are folders in `--directory`: q8_0 (12 GB), q4_k_m (8 GB) and plain (21 GB). One
-that exists is reused. The others are generated in turn, and deleted unless `--keep` names them.
+that exists is reused. The others that `--weights` needs are generated, and deleted at the end unless
+`--keep` names them.
 """
 
 import argparse
 import importlib.metadata
 import importlib.util
 import json
+import multiprocessing
 import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 import onednn
@@ -40,15 +46,15 @@ TIMED_PROMPT, CAPTION_TOKENS = "a cat", 32
 THREADS = len(os.sched_getaffinity(0))
 ATELIER, DIFFUSERS, SDCPP = "Atelier", "diffusers", "stable-diffusion.cpp"
 GGUF_WEIGHTS = ("Q8_0", "Q4_K_M")
+WEIGHTS = ("BF16", *GGUF_WEIGHTS, "INT8")
 # The memory layouts that diffusers' VAE tries; the faster one counts.
 LAYOUTS = (torch.contiguous_format, torch.channels_last)
-# The size that people use. A step takes minutes, so only Atelier's Q4_K_M is timed at it.
-LARGE_EDGE = 1024
 
 # What one engine measured at one size; `examples/stages.rs` has the fields.
 Result = dict[str, Any]
-# The results at each size, by engine and weights.
-Rows = dict[tuple[str, str], list[Result]]
+# An engine and its weights.
+Side = tuple[str, str]
+BASELINE: Side = (DIFFUSERS, "BF16")
 
 
 @dataclass(frozen=True)
@@ -83,12 +89,12 @@ class Checkpoints:
             depths = ["transformer.n_layers", "text_encoder.num_hidden_layers"]
             options += [f"--set={key}={self.layers}" for key in depths]
         # An interrupted checkpoint must not be reused.
-        partial = path.with_suffix(".partial")
-        shutil.rmtree(partial, ignore_errors=True)
+        unfinished = path.with_suffix(".partial")
+        shutil.rmtree(unfinished, ignore_errors=True)
         self.directory.mkdir(parents=True, exist_ok=True)
-        command = [str(self.programs / "checkpoint"), "generate", *options, str(partial)]
+        command = [str(self.programs / "checkpoint"), "generate", *options, str(unfinished)]
         subprocess.check_call(command, stdout=sys.stderr)
-        partial.rename(path)
+        unfinished.rename(path)
 
     def atelier(
         self, model: Path, precision: str, prompt: str, edges: list[int], runs: int
@@ -134,10 +140,13 @@ def step(transformer: Any, latents: torch.Tensor, caption: torch.Tensor) -> torc
     return output.float().flatten()
 
 
-def time_diffusers(
-    model: Path, dtypes: tuple[torch.dtype, torch.dtype], edges: list[int], runs: int
-) -> list[Result]:
-    transformer, dtype = load_transformer(model, *dtypes), dtypes[1]
+@torch.inference_mode()
+def time_diffusers(model: Path, is_small: bool, edges: list[int], runs: int) -> list[Result]:
+    """Also measures the libraries' rates, and counts a step's operations."""
+    torch.set_num_threads(THREADS)
+    config = json.loads((model / "transformer/config.json").read_text())
+    dtype = torch.bfloat16 if onednn.has_fast_path("BF16") else torch.float32
+    transformer = load_transformer(model, dtype if is_small else torch.bfloat16, dtype)
     vae = AutoencoderKL.from_pretrained(model / "vae", torch_dtype=dtype)
     caption = torch.randn(CAPTION_TOKENS, transformer.config.cap_feat_dim, dtype=dtype)
 
@@ -155,75 +164,112 @@ def time_diffusers(
 
     # The warm-up. The weights are mapped, and read from the disk at their first use.
     run(64, 1)
-    return [run(edge, runs) for edge in edges]
+    results = [run(edge, runs) for edge in edges]
+
+    for edge, result in zip(edges, results, strict=True):
+        tokens = (edge // 16) ** 2
+        result["dtype"] = str(dtype)
+        result["rates"] = onednn.rates(config, tokens + CAPTION_TOKENS)
+        result["operations"] = onednn.step_operations(config, tokens, CAPTION_TOKENS)
+    return results
+
+
+def in_own_process(work: Callable[[], list[Result]]) -> list[Result]:
+    """PyTorch keeps memory that the next engine needs."""
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+        return pool.submit(work).result()
 
 
 def time_sdcpp(model: Path, attentions: list[str], edges: list[int], runs: int) -> list[Result]:
-    """Returns the result of the faster attention at each size."""
+    """Tries each of `attentions`, and leaves only the fastest at the last size in that list."""
     program = [sys.executable, Path(__file__).with_name("sdcpp.py"), model]
     rest = [TIMED_PROMPT, *edges, f"--runs={runs}", f"--threads={THREADS}"]
     tried = [measure([*program, attention, *rest]) for attention in attentions]
-    return [min(results, key=lambda it: it["step"]) for results in zip(*tried, strict=True)]
+    fastest = min(tried, key=lambda results: results[-1]["step"])
+    attentions[:] = [fastest[0]["attention"]]
+    return fastest
 
 
-def print_speed(made: Checkpoints, attentions: list[str], edges: list[int], runs: int) -> None:
-    rows: Rows = {}
-    all_edges = edges if made.layers or LARGE_EDGE in edges else [*edges, LARGE_EDGE]
-    for weights in GGUF_WEIGHTS:
-        with made.open(weights.lower()) as model:
-            # This precision leaves a quantised file as it is.
-            own_edges = all_edges if weights == "Q4_K_M" else edges
-            rows[ATELIER, weights] = made.atelier(model, "bf16", TIMED_PROMPT, own_edges, runs)
-            if attentions:
-                rows[SDCPP, weights] = time_sdcpp(model, attentions, edges, runs)
-    with made.open("plain") as model:
-        config = json.loads((model / "transformer/config.json").read_text())
-        for weights in ("INT8", "BF16"):
-            rows[ATELIER, weights] = made.atelier(model, weights.lower(), TIMED_PROMPT, edges, runs)
-        rates = [onednn.rates(config, (edge // 16) ** 2 + CAPTION_TOKENS) for edge in all_edges]
-        dtype = torch.bfloat16 if "BF16" in rates[0] else torch.float32
-        dtypes = (dtype if made.layers else torch.bfloat16, dtype)
-        rows[DIFFUSERS, "BF16"] = time_diffusers(model, dtypes, edges, runs)
-    packages = ["torch", "diffusers", *(["stable-diffusion-cpp-python"] if attentions else [])]
+def time_rounds(
+    made: Checkpoints, attentions: list[str], arguments: argparse.Namespace
+) -> list[dict[Side, list[Result]]]:
+    """Every second round has the reverse order, so that a drift in speed favours no side."""
+    sizes = (arguments.edges, arguments.runs)
+    with ExitStack() as stack:
+        plain = stack.enter_context(made.open("plain"))
+        diffusers = partial(time_diffusers, plain, bool(made.layers), *sizes)
+        sides: dict[Side, Callable[[], list[Result]]] = {
+            BASELINE: partial(in_own_process, diffusers)
+        }
+        for weights in arguments.weights:
+            is_gguf = weights in GGUF_WEIGHTS
+            model = stack.enter_context(made.open(weights.lower())) if is_gguf else plain
+            # BF16 leaves a quantised file as it is.
+            precision = "int8" if weights == "INT8" else "bf16"
+            sides[ATELIER, weights] = partial(made.atelier, model, precision, TIMED_PROMPT, *sizes)
+            if is_gguf and attentions:
+                sides[SDCPP, weights] = partial(time_sdcpp, model, attentions, *sizes)
+
+        orders = [list(sides), list(reversed(sides))]
+        return [{side: sides[side]() for side in orders[at % 2]} for at in range(arguments.rounds)]
+
+
+def print_speed(rounds: list[dict[Side, list[Result]]], edges: list[int]) -> None:
+    first = rounds[0]
+    has_sdcpp = any(engine == SDCPP for engine, _ in first)
+    packages = ["torch", "diffusers", *(["stable-diffusion-cpp-python"] if has_sdcpp else [])]
     versions = "; ".join(f"{name} {importlib.metadata.version(name)}" for name in packages)
-    print(f"\n{rows[ATELIER, 'BF16'][0]['class']}; {versions}; diffusers in {dtype}")
-    print(f"{THREADS} threads; the best of {runs} after a small warm-up\n")
-    for edge, rate in zip(all_edges, rates, strict=True):
-        known = [f"{k} {rate[k] / 1e9:.0f}" if k in rate else f"{k} slow" for k in onednn.KINDS]
-        print(f"The libraries at {edge}, in Gop/s: {', '.join(known)}")
+    ours = next(results[0] for (engine, _), results in first.items() if engine == ATELIER)
+    print(f"\n{ours['class']}; {versions}; diffusers in {first[BASELINE][0]['dtype']}")
+    print(f"{THREADS} threads; the median and the range of {len(rounds)} rounds\n")
+    for at, edge in enumerate(edges):
+        rates = [results[BASELINE][at]["rates"] for results in rounds]
+        for kind in onednn.KINDS:
+            known = [rate[kind] / 1e9 for rate in rates if kind in rate]
+            print(f"{kind} at {edge}, in Gop/s: {spread(known, 0) or 'slow'}")
+
     print(f"\n| Size | Engine | Weights | Step | Over diffusers | Over {SDCPP} ", end="")
     print(f"| Of the faster library | Decode | Ready | Peak memory |\n{'|---' * 10}|")
-    for at, (edge, rate) in enumerate(zip(all_edges, rates, strict=True)):
-        operations = onednn.step_operations(config, (edge // 16) ** 2, CAPTION_TOKENS)
-        timed = {key: results[at] for key, results in rows.items() if at < len(results)}
-        print_rows(timed, edge, operations, rate)
+    for at, edge in enumerate(edges):
+        at_size = [{side: results[at] for side, results in one.items()} for one in rounds]
+        for side in first:
+            print(f"| {edge}² | {' | '.join(cells_of(side, at_size))} |")
 
 
-def print_rows(
-    results: dict[tuple[str, str], Result], edge: int, operations: int, rate: dict[str, float]
-) -> None:
-    def order(key: tuple[str, str]) -> tuple[int, int]:
-        engines, weights = [DIFFUSERS, SDCPP, ATELIER], ["BF16", *GGUF_WEIGHTS, "INT8"]
-        return engines.index(key[0]), weights.index(key[1])
+def cells_of(side: Side, rounds: list[dict[Side, Result]]) -> list[str]:
+    (engine, weights), first = side, rounds[0][side]
 
-    for engine, weights in sorted(results, key=order):
-        own = results[engine, weights]
-        peers = [results.get((DIFFUSERS, "BF16")), results.get((SDCPP, weights))]
+    def over(peer: Side) -> str:
+        return spread([it[side]["step"] / it[peer]["step"] for it in rounds if peer in it], 2)
+
+    def share(results: dict[Side, Result]) -> float:
+        rates, operations = results[BASELINE]["rates"], results[BASELINE]["operations"]
         # Only quantised weights are held against INT8.
-        kinds = [kind for kind in rate if weights != "BF16" or not kind.startswith("INT8")]
-        kind = max(kinds, key=rate.__getitem__)
-        cells = [
-            f"{edge}²",
-            f"{engine}, {own['attention']} attention" if engine == SDCPP else engine,
-            weights,
-            f"{own['step']:.1f} s",
-            *(f"{own['step'] / peer['step']:.2f}" if peer else "" for peer in peers),
-            f"{100 * operations / own['step'] / rate[kind]:.0f} % of {kind.split()[0]}",
-            f"{own['decode']:.1f} s",
-            f"{own['ready']:.0f} s" if "ready" in own else "",
-            f"{own['peak_bytes'] / 1e9:.1f} GB" if "peak_bytes" in own else "",
-        ]
-        print(f"| {' | '.join(cells)} |")
+        kinds = [kind for kind in rates if weights != "BF16" or not kind.startswith("INT8")]
+        return float(100 * operations / results[side]["step"] / max(rates[it] for it in kinds))
+
+    def middle(field: str, scale: float, unit: str) -> str:
+        values = [it[side][field] / scale for it in rounds if field in first]
+        return f"{median(values):.1f} {unit}" if values else ""
+
+    return [
+        f"{engine}, {first['attention']} attention" if engine == SDCPP else engine,
+        weights,
+        middle("step", 1, "s"),
+        over(BASELINE),
+        over((SDCPP, weights)),
+        f"{spread([share(it) for it in rounds], 0)} %",
+        middle("decode", 1, "s"),
+        middle("ready", 1, "s"),
+        middle("peak_bytes", 1e9, "GB"),
+    ]
+
+
+def spread(values: list[float], digits: int) -> str:
+    """Returns the median and the range; nothing without values."""
+    if not values:
+        return ""
+    return f"{median(values):.{digits}f} ({min(values):.{digits}f} to {max(values):.{digits}f})"
 
 
 def print_errors(made: Checkpoints, plain: Path, gguf: Path, edge: int) -> None:
@@ -263,7 +309,9 @@ def main() -> None:
     parser.add_argument("--keep", nargs="+", choices=["plain", "q8_0", "q4_k_m"], default=[])
     parser.add_argument("--layers", type=int, help="of the transformer and the text encoder")
     parser.add_argument("--edges", type=int, nargs="+", default=[256, 512])
-    parser.add_argument("--runs", type=int, default=onednn.RUNS, help="the fastest counts")
+    parser.add_argument("--weights", nargs="+", choices=WEIGHTS, default=WEIGHTS)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--runs", type=int, default=1, help="in a round; the fastest counts")
     parser.add_argument(
         "--sdcpp",
         nargs="*",
@@ -275,11 +323,11 @@ def main() -> None:
     attentions = [] if arguments.layers else arguments.sdcpp
     if attentions and not importlib.util.find_spec("stable_diffusion_cpp"):
         parser.error("stable-diffusion.cpp is missing; see --help, or pass --sdcpp to leave it out")
-    if arguments.runs < 1:
-        parser.error(f"--runs is {arguments.runs}, expected 1 or more")
+    if min(arguments.runs, arguments.rounds) < 1:
+        parser.error("--runs and --rounds must be 1 or more")
     torch.set_num_threads(THREADS)
     made = Checkpoints(arguments.programs, arguments.directory, arguments.keep, arguments.layers)
-    print_speed(made, attentions, arguments.edges, arguments.runs)
+    print_speed(time_rounds(made, attentions, arguments), arguments.edges)
     for one in [made, replace(made, has_outliers=False)] if arguments.layers else []:
         with one.open("plain") as plain, one.open("q4_k_m") as gguf:
             print_errors(one, plain, gguf, arguments.edges[0])

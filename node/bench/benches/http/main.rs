@@ -2,11 +2,12 @@
 //!
 //! The engine is the same everywhere, and done at once or after a fixed time. Without a peer it stands behind a small
 //! HTTP server and Debian's nginx: what people had before. All of it shares the machine's cores with the clients.
+//! `AGAINST=PATH` instead compares this build with another build of this benchmark, in pairs of runs.
 
 mod direct;
 mod http;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ const WAITING: usize = 4;
 const COPIES: usize = 2;
 /// Enough for every client's job to run at once.
 const SLOTS: u32 = 16;
+/// Pairs of runs for each number of clients, against another build.
+const PAIRS: usize = 9;
 
 /// As in the daemon, whose part this program plays too.
 #[global_allocator]
@@ -40,13 +43,17 @@ fn main() {
         Some(direct::WORD) => return direct::serve(last.parse().expect("a port")),
         _ => {}
     }
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    if let Some(other) = std::env::var_os("AGAINST") {
+        return runtime.block_on(pairs(other.into()));
+    }
+
     let mut report = Report::new("HTTP overhead").about(&format!(
         "`make bench-http`: `POST /sdapi/v1/txt2img` on a keep-alive connection. The engine is \
          instant and returns distinct images of 1.5 MB, or sleeps {} where a row says so. Results \
          are stored on {COPIES} nodes.",
         milliseconds(peer::PACE)
     ));
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         overhead(&mut report).await;
         speedup(&mut report).await;
@@ -111,6 +118,29 @@ async fn overhead(report: &mut Report) {
             let plural = if clients == 1 { "client" } else { "clients" };
             report.row(&format!("{place}, {clients} {plural}"), value, beside);
         }
+    }
+}
+
+/// Prints this build's median time through the leader as a multiple of another's.
+async fn pairs(other: PathBuf) {
+    let other = Setup { slots: SLOTS, program: other, log: "warn", ..Setup::default() };
+    let clusters = [cluster(3, SLOTS), Cluster::start(other)];
+    for (clients, calls) in LEVELS {
+        let mut ratios = Vec::new();
+        for pair in 0..PAIRS {
+            let mut times = [0.0; 2];
+            for side in [pair % 2, 1 - pair % 2] {
+                let port = clusters[side].peers[&clusters[side].leader().await].http;
+                let limit = Limit::Calls(calls / 5);
+                let figures = measure(&[port], clients, limit, peer::LARGE).await;
+                times[side] = figures.times.at(0.5).as_secs_f64();
+            }
+            ratios.push(times[0] / times[1]);
+        }
+
+        ratios.sort_by(f64::total_cmp);
+        let [low, median, high] = [0, PAIRS / 2, PAIRS - 1].map(|at| ratios[at]);
+        println!("{clients} clients: {median:.2} × the other's time ({low:.2} to {high:.2})");
     }
 }
 
