@@ -197,12 +197,13 @@ impl Gateway {
         }
     }
 
-    /// Drops idle searches, and empties the caches of searches and thumbnails when an erasure
-    /// begins or ends. Never returns.
-    pub async fn expire_caches(&self) {
+    /// Counts finished jobs, drops idle searches, and empties the caches of searches and thumbnails
+    /// when an erasure begins or ends. Never returns.
+    pub async fn follow_state(&self) {
         let (mut view, mut erasures) = (ViewHandle::from(self.parts.log.view()), Erasing::new());
         while view.changed().await.is_ok() {
             let state = view.get_and_mark_seen().state;
+            self.parts.metrics.count_finished(&state);
             self.jobs.searches.expire(self.parts.clock.now());
 
             let current = &state.cluster().erasures;

@@ -222,9 +222,15 @@ impl Metrics {
         lock(&self.finished).counted.get_or_insert(index);
     }
 
+    /// Counts the jobs that have ended. Call it for each new state, since a job may be deleted
+    /// before the next scrape.
+    pub fn count_finished(&self, state: &State) {
+        lock(&self.finished).count(state);
+    }
+
     /// Writes all metrics in the OpenMetrics text format.
     pub fn render(&self, observed: &Observed<'_>) -> String {
-        // A scrape visits every artifact, so concurrent scrapes must not occupy several cores.
+        // Concurrent scrapes must not occupy several cores.
         let _turn = lock(&self.scraping);
         let mut scrape = Scrape::new();
 

@@ -145,11 +145,11 @@ impl Peer {
         shared.start_eraser(archiver.clone());
 
         let gateway = Arc::new(shared.gateway(archiver).with_mute(mute));
-        let cached = gateway.clone();
+        let follower = gateway.clone();
         shared.tasks.spawn_loop(
             Stage::Loops,
-            "caches",
-            async move { cached.expire_caches().await },
+            "state",
+            async move { follower.follow_state().await },
         );
         let readiness = Readiness { health, gateway };
         let servers = shared.start_servers(listeners, &readiness)?;

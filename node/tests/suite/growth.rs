@@ -149,6 +149,18 @@ async fn every_node_of_a_large_cluster_shows_the_leaders_report_on_copies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_is_deleted_before_the_next_scrape_is_counted() {
+    let cluster = started(1, false).await;
+    let id = submit(&cluster, "a cat", 1).await.remove(0);
+    cluster.client().cancel(id.parse().unwrap()).await.unwrap();
+    cluster.cli(&["erase", "--job", &id, "--yes"]);
+
+    let metrics = cluster.get(1, "/metrics").await.1;
+
+    assert!(metrics.contains("atelier_jobs_total{outcome=\"cancelled\"} 1\n"), "{metrics}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_page_of_comfyuis_jobs_is_a_part_of_the_whole_list() {
     const PROMPTS: usize = 1_060;
     let cluster = started(1, false).await;

@@ -1,4 +1,4 @@
-//! Counts finished jobs. No event announces them, so each scrape finds the new ones in the state.
+//! Counts finished jobs. No event announces them, so they are found in each new state.
 
 use super::outputs::Outputs;
 use super::{Durations, Outcome, Scrape, seconds, starting_at_zero};
@@ -19,7 +19,7 @@ pub(super) struct Finished {
     durations: Durations<Outcome>,
     served_requests: Family<Labels, Counter>,
     pool_jobs: Family<Labels, Counter>,
-    /// The pools of the last scrape.
+    /// The pools that have series.
     pools: Vec<String>,
     outputs: Outputs,
 }
@@ -64,10 +64,10 @@ impl Finished {
         self.outputs.report(scrape);
     }
 
-    /// Counts the jobs that ended since the last scrape.
-    fn count(&mut self, state: &State) {
+    /// Counts the jobs that ended since the last call.
+    pub(super) fn count(&mut self, state: &State) {
         let Some(counted) = self.counted else { return };
-        // Of two concurrent scrapes, the one with the older state may come second.
+        // Of two concurrent calls, the one with the older state may come second.
         self.counted = Some(counted.max(state.applied()));
 
         // Newest first, so that the cost does not grow with the number of retained jobs.
@@ -86,6 +86,10 @@ impl Finished {
             let outcome = job.phase.name();
             if let Some(pool) = job.submit.pool() {
                 if state.pool(pool).is_some() {
+                    // So that a scrape ends the series, if the pool is removed before it.
+                    if !self.pools.iter().any(|known| known == pool) {
+                        self.pools.push(pool.to_owned());
+                    }
                     self.pool_jobs.get_or_create(&labels("pool", pool, outcome)).inc();
                 }
                 continue;
