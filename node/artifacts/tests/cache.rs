@@ -237,6 +237,7 @@ async fn an_image_stays_missing_when_one_of_the_jobs_that_share_it_is_deleted() 
     tokio::time::sleep(Duration::from_secs(5)).await;
 
     let accepted = node.view.borrow().state.job(JobId(1)).unwrap().accepted;
+    node.apply(&Command::SetArchive(SetArchive { job: JobId(1), archive: Archive::NotKept }));
     node.apply(&Command::Delete(vec![(JobId(1), accepted)]));
     tokio::time::sleep(Duration::from_secs(30)).await;
 

@@ -325,7 +325,9 @@ async fn a_failure_at_any_write_leaves_only_restorable_backups_and_the_next_clea
             assert_eq!(contents.expect("its images are intact").pictures.whole, 2);
         }
         site.back_up(true).await.expect("made");
-        assert_eq!(site.names().await.len(), 5, "two images and the three parts of a backup");
+        // A retry that adds no image records no fingerprints.
+        let names = site.names().await.into_iter().filter(|it| !it.ends_with("/fingerprints"));
+        assert_eq!(names.count(), 4, "two images and the two parts of a backup");
         assert_eq!(site.image_puts(), 2, "a retry copies");
         if !has_failed {
             assert_eq!(writes, 10, "five objects are written, and five deleted");
