@@ -3,6 +3,7 @@
 mod choice;
 
 use std::ffi::OsStr;
+use std::io::{IsTerminal, stdout};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::process::ExitCode;
@@ -60,7 +61,9 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
         check_lost(&runtime, &config, &backup)
     };
     if arguments.dry_run {
-        let contents = runtime.block_on(backup.check())?;
+        let contents = runtime.block_on(backup.check());
+        warn_of_reuse(&backup);
+        let contents = contents?;
         tell_contents(&contents);
         // A drill beside the living cluster is none the worse for it.
         if let Err(why) = fits() {
@@ -81,6 +84,7 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
     let Restoration { cluster, contents } =
         keeping_owner(&config.data, arguments.config.as_deref(), is_written, || {
             let restored = runtime.block_on(restore_all(&backup, &config, now_ms, chance));
+            warn_of_reuse(&backup);
             restored.map_err(|error| explain(error, &config))
         })?;
     tell_contents(&contents);
@@ -146,6 +150,16 @@ fn explain(error: RestoreError, config: &Config) -> anyhow::Error {
     }
 }
 
+/// Only `verify` may write to the storage, so the other commands cannot record what they found.
+pub(crate) fn warn_of_reuse(backup: &Backup) {
+    if backup.has_found_damage() {
+        eprintln!(
+            "warning: the next full backup may reuse a damaged object; run `atelier backup verify` \
+             before it, so that it replaces the object"
+        );
+    }
+}
+
 /// Returns the argument if it is a URL, not a path.
 pub(crate) fn url_of(from: &Path) -> Option<&str> {
     from.to_str().filter(|text| text.contains("://"))
@@ -202,7 +216,7 @@ pub(crate) fn tell(backup: &Backup, now_ms: u64) {
     println!(
         "{}\n\
          backup of cluster {}, made {} by node {}, up to log entry {}\n\
-         jobs: {} queued, {} running (to be queued again), {} finished; {} images\n\
+         jobs: {} queued, {} running (to be queued again), {} finished; {}\n\
          settings version {}\n\
          state digest {}",
         backup.path.display(),
@@ -213,7 +227,7 @@ pub(crate) fn tell(backup: &Backup, now_ms: u64) {
         state.queued_count(),
         state.leased_count(),
         state.terminal_count(),
-        head.pictures.len(),
+        images(head.pictures.len()),
         state.settings_version(),
         state.digest(),
     );
@@ -231,6 +245,11 @@ pub(crate) fn tell(backup: &Backup, now_ms: u64) {
     for note in backup.notes() {
         println!("note: {note}");
     }
+}
+
+/// A pipe keeps the released plural, which scripts may match.
+fn images(count: usize) -> String {
+    format!("{count} image{}", if count == 1 && stdout().is_terminal() { "" } else { "s" })
 }
 
 /// Says what a restore does not bring back as it was.
@@ -301,7 +320,7 @@ pub(crate) fn tell_contents(contents: &Contents) {
     println!("{whole} image{} verified", if *whole == 1 { "" } else { "s" });
     for (what, lacking) in [("DAMAGED", damaged), ("MISSING", missing)] {
         if let Some(first) = lacking.first() {
-            println!("{what}: {} images of the backup; the first is {first}", lacking.len());
+            println!("{what}: {} of the backup; the first is {first}", images(lacking.len()));
         }
     }
 }

@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 use crate::cli::{Verify, sources};
 use crate::misconfigured;
 use crate::rehearsal::{Outcome, Rehearsal};
-use crate::restore::{exit_of, identities, storage, tell, tell_contents, url_of};
+use crate::restore::{exit_of, identities, storage, tell, tell_contents, url_of, warn_of_reuse};
 
 /// Verifies a backup, and removes what it restored.
 ///
@@ -82,8 +82,9 @@ async fn restore(
     let address = rehearsal.as_ref().map_or_else(|| config.advertised(), Rehearsal::address);
     let target = RestoreTarget { data: directory.join("data"), node: None, address };
     let restored = restore_to(&backup, &target, SystemClock::new().wall_ms(), [0; 4]).await;
-    if !rehearses {
-        report_damage(&backup).await;
+    match rehearses {
+        true => warn_of_reuse(&backup),
+        false => report_damage(&backup).await,
     }
 
     let restored = restored?;

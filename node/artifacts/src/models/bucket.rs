@@ -16,7 +16,7 @@ mod verify;
 
 pub(super) use download::download_file;
 pub use download::{download, download_loras, download_version, find_version};
-pub use upload::{Uploaded, count_missing, repair, upload, upload_loras};
+pub use upload::{Uploaded, count_missing, put_verified, repair, upload, upload_loras};
 pub use verify::{verify, verify_loras};
 
 use crate::inventory::{Care, Owner, needs};

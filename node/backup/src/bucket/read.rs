@@ -88,6 +88,12 @@ impl Backup {
         })
     }
 
+    /// Whether a restore or a check of this backup has found an object that a full backup may reuse
+    /// to be damaged.
+    pub fn has_found_damage(&self) -> bool {
+        matches!(&self.origin, Origin::Bucket(it) if it.has_found_damage.load(Ordering::Relaxed))
+    }
+
     /// Makes the cluster's next full backup upload every image and read every model file, if a
     /// restore or a check of this backup has found one of them damaged. Returns whether it did.
     ///
@@ -95,7 +101,7 @@ impl Backup {
     /// When the bucket refuses a deletion.
     pub async fn report_damage(&self) -> Result<bool, BucketError> {
         let Origin::Bucket(source) = &self.origin else { return Ok(false) };
-        if !source.has_found_damage.load(Ordering::Relaxed) {
+        if !self.has_found_damage() {
             return Ok(false);
         }
 

@@ -21,9 +21,6 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 use tokio::sync::mpsc;
 
-/// How often an object is written before a wrong read-back counts as damage.
-const PUT_ATTEMPTS: usize = 5;
-
 impl BucketBackups {
     /// Returns `None`, and leaves the backup unfinished, if another node has finished a later week.
     pub(super) async fn write(
@@ -218,22 +215,15 @@ impl BucketBackups {
 }
 
 /// Stores an object and reads it back. Nodes cannot decrypt, so only now can they check its content.
-///
-/// Two writers may store an encrypted image at once, with different bytes. The
-/// other one then relies on the object, so a mismatch is written again before it counts as damage.
 pub(super) async fn put_verified(
     store: &dyn BlobStore,
     name: &str,
     bytes: Bytes,
 ) -> Result<(), BucketError> {
-    for _ in 0..PUT_ATTEMPTS {
-        store.put(name, bytes.clone()).await?;
-        if store.get(name).await?.as_ref() == Some(&bytes) {
-            return Ok(());
-        }
-    }
-    store.delete(name).await?;
-    Err(BucketError::damaged(url(store, name), "it differs from what was just written"))
+    models::put_verified(store, name, bytes).await.map_err(|error| match error {
+        models::BucketError::Storage(error) => error.into(),
+        _ => BucketError::damaged(url(store, name), "it differs from what was just written"),
+    })
 }
 
 /// Cuts what is written into pieces. It blocks while the previous piece waits for its upload.

@@ -53,6 +53,7 @@ async fn an_empty_machine_restores_state_images_and_model_from_the_bucket() {
     only_the_identity_opens_it(&*bucket, folder.path(), &identity).await;
     assert_fails(&restore(&empty, &minio.url(), &[]), &["--identity", &recipient]);
     damage_is_named(&*bucket, &empty, &identity, [&previous, &newest]).await;
+    damage_that_is_not_recorded_is_warned_of(&*bucket, &empty, &identity).await;
     let verified = verify(&empty, &minio.url(), &["--identity", &identity]);
     assert!(verified.status.success(), "{}", text_of(&verified));
     let restored = restore(&empty, &minio.url(), &["--identity", &identity]);
@@ -115,6 +116,22 @@ async fn only_the_identity_opens_it(bucket: &dyn BlobStore, folder: &Path, ident
         opened.push(name);
     }
     assert!(opened.len() >= 4, "two images and two states: {opened:?}");
+}
+
+async fn damage_that_is_not_recorded_is_warned_of(
+    bucket: &dyn BlobStore,
+    cluster: &Cluster,
+    identity: &str,
+) {
+    let before = names(bucket, "backups").await;
+    let name = before.iter().find(|name| name.contains("/images/")).unwrap();
+    let intact = bucket.get(name).await.unwrap().unwrap();
+    bucket.put(name, "damaged".into()).await.unwrap();
+
+    let checked = restore(cluster, bucket.location(), &["--identity", identity, "--dry-run"]);
+    assert_fails(&checked, &["is damaged", "run `atelier backup verify` before it"]);
+    assert_eq!(names(bucket, "backups").await, before, "a dry run changes nothing");
+    bucket.put(name, intact).await.unwrap();
 }
 
 /// Changes one bit of the newest state, and repairs it afterwards.

@@ -14,7 +14,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often an object is written before a wrong read-back counts as damage.
-const PUT_ATTEMPTS: usize = 3;
+const PUT_ATTEMPTS: usize = 5;
 
 /// What an upload has written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -144,7 +144,17 @@ async fn upload_piece(
 }
 
 /// Stores an object and reads it back, because later backups rely on it without reading it.
-async fn put_verified(bucket: &dyn BlobStore, name: &str, data: Bytes) -> Result<(), BucketError> {
+///
+/// Two writers may store an encrypted image at once, with different bytes. The other one then
+/// relies on the object, so a mismatch is written again before it counts as damage.
+///
+/// # Errors
+/// [`BucketError::Storage`], or [`BucketError::Damaged`] after the wrong object was deleted.
+pub async fn put_verified(
+    bucket: &dyn BlobStore,
+    name: &str,
+    data: Bytes,
+) -> Result<(), BucketError> {
     for _ in 0..PUT_ATTEMPTS {
         bucket.put(name, data.clone()).await?;
         if bucket.get(name).await?.as_ref() == Some(&data) {
