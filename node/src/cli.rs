@@ -10,6 +10,15 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use std::path::{Path, PathBuf};
 
+/// The commands and flags that people try because other servers have them.
+pub(crate) const GUESSES: &atelier_suggest::Guesses = &[
+    (&["serve", "server", "run", "up"], "`atelierd start` starts a node"),
+    (&["join"], "`atelierd start --join URL` joins a cluster"),
+    (&["init"], "`atelier cluster init` writes the configuration of a new cluster"),
+    (&["status"], "`atelier status` shows the status of every node"),
+    (&["--port", "--host", "--listen"], "--http and --grpc take an IP address and a port"),
+];
+
 /// The version and the compiled back ends. `node/scripts/package` reads both.
 const VERSION: &str = if cfg!(feature = "cuda") {
     concat!(env!("CARGO_PKG_VERSION"), " (cpu, cuda)")

@@ -85,6 +85,7 @@ fn main() -> ExitCode {
 /// Reads the command line. An error does not repeat a worker token that is in the wrong place.
 fn parse() -> Cli {
     Cli::try_parse().unwrap_or_else(|error| {
+        let error = atelier_suggest::correct(error, cli::GUESSES);
         let (text, hidden) = (error.to_string(), worker_token::hidden(&error.to_string()));
         if text == hidden {
             error.exit();
@@ -95,6 +96,7 @@ fn parse() -> Cli {
 }
 
 fn start(arguments: &Start) -> Result<ExitCode> {
+    environment_file::check_systemd_variables();
     let sources = arguments.sources()?;
     // Otherwise each engine would fail to load, and a rollout would blame the model version.
     if let Err(fault) = atelier_diffusion::check_isa_limit() {
@@ -110,6 +112,7 @@ fn start(arguments: &Start) -> Result<ExitCode> {
 }
 
 fn worker(arguments: &Worker) -> Result<ExitCode> {
+    environment_file::check_systemd_variables();
     let token = match worker_token::read(arguments, std::env::var_os(worker_token::VARIABLE)) {
         Ok(token) => token,
         Err(error) => return Ok(misused(&error)),

@@ -16,6 +16,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("imaging", "", ""),
     ("json", "", ""),
     ("openai", "", ""),
+    ("suggest", "", ""),
     ("workflow", "files", ""),
     ("prompt", "proto", ""),
     ("health", "proto", ""),
@@ -50,16 +51,16 @@ const EDGES: &[(&str, &str, &str)] = &[
     (
         "peer",
         "api artifacts auth backup blobs cluster engine files fleet health http metrics net \
-         ports proto raft state storage upstream",
+         ports proto raft state storage suggest upstream",
         "adapters codec testing",
     ),
     (
         "node",
         "adapters artifacts backup blobs diffusion engine files imaging net peer ports prompt \
-         proto raft state storage",
+         proto raft state storage suggest",
         "client testing",
     ),
-    ("client", "adapters files health json prompt proto workflow", ""),
+    ("client", "adapters files health json prompt proto suggest workflow", ""),
     // `clock` has unsafe code, which the simulation forbids: libraries read the system's clock without a port.
     // `proto`: the operator registers model versions that have no files to upload.
     (

@@ -57,7 +57,9 @@ macro_rules! switch {
             kind: super::Kind::Switch,
             expected: "true or false",
             doc: $doc,
-            set: |config, text| text.parse().map(|value| config.$($at).+ = value).is_ok(),
+            set: |config, text| {
+                text.to_lowercase().parse().map(|value| config.$($at).+ = value).is_ok()
+            },
             get: |config| config.$($at).+.to_string(),
         }
     };

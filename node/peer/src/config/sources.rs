@@ -3,11 +3,17 @@
 use super::Config;
 use super::fields::{self, Field, Kind};
 use atelier_files::hints::{syntax_hint, value_hint};
+use atelier_state::settings;
+use atelier_suggest::is_typo;
+use std::collections::BTreeSet;
 use std::fmt;
 use toml::Value;
 
 /// What every environment variable of ours begins with.
 const PREFIX: &str = "ATELIER_";
+
+/// More keys than these are not suggested.
+const MEANT_MAX: usize = 3;
 
 /// Variables of the prefix that are not settings of a peer: where the file is, what its engines
 /// read, and what the command line client and the build scripts read in the same shell.
@@ -288,25 +294,38 @@ fn tables() -> impl Iterator<Item = String> {
 }
 
 fn unknown(key: &str, noun: &str, known: impl Iterator<Item = String>, origin: &str) -> Fault {
-    let nearest = known.min_by_key(|known| distance(key, known)).unwrap_or_default();
-    let text = format!("unknown {noun}; did you mean {nearest}?");
+    let known = BTreeSet::from_iter(known);
+    let typos = known.iter().filter(|known| is_typo(key, known));
+    let mut meant = Vec::from_iter(typos.map(String::as_str));
+    if meant.is_empty() {
+        meant.extend(known.iter().map(String::as_str).filter(|known| is_misplaced(key, known)));
+    }
+
+    let hint = match meant.len() {
+        _ if is_cluster_setting(key) => {
+            "cluster settings are changed with `atelier config set`".to_owned()
+        }
+        1..=MEANT_MAX => format!("did you mean {}?", meant.join(" or ")),
+        _ => "`atelierd start --print-config` lists the keys".to_owned(),
+    };
+    let text = format!("unknown {noun}; {hint}");
     Fault { key: key.to_owned(), text, origin: origin.to_owned() }
 }
 
-/// The edit distance of two short texts (Levenshtein).
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(x != *y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
+/// Whether `key` is a known key in another table, or a known variable without its table.
+fn is_misplaced(key: &str, known: &str) -> bool {
+    match key.strip_prefix(PREFIX) {
+        Some(name) => known.ends_with(&format!("_{name}")),
+        None => key.rsplit('.').next() == known.rsplit('.').next(),
     }
-    row[b.len()]
+}
+
+/// Whether a key, a table or a variable names something that the cluster replicates.
+fn is_cluster_setting(name: &str) -> bool {
+    settings::fields().any(|field| {
+        let table = field.key.split('.').next();
+        field.key == name || table == Some(name) || variable_of(field.key) == name
+    })
 }
 
 #[cfg(test)]
@@ -316,6 +335,27 @@ mod tests {
     fn faults(variable: &str, value: &str) -> usize {
         let environment = vec![(variable.to_owned(), value.to_owned())];
         apply_all(&mut Config::default(), &Sources { environment, ..Sources::default() }).len()
+    }
+
+    #[test]
+    fn an_unknown_key_gets_the_right_hint_or_none() {
+        for (text, expected) in [
+            ("model = '/srv/model'", "did you mean engine.model?"),
+            ("[retention]\nage_s = 60", "atelier config set"),
+            ("[jobs]\nattempts_max = 2", "atelier config set"),
+            ("[server]\nport = 1", "--print-config"),
+        ] {
+            let sources = Sources { file: Some(("f".into(), text.into())), ..Sources::default() };
+            let faults = apply_all(&mut Config::default(), &sources);
+            assert!(faults[0].text.contains(expected), "{text}: {faults:?}");
+        }
+    }
+
+    #[test]
+    fn a_switch_is_read_in_any_case() {
+        for field in fields::all().filter(|field| matches!(field.kind, Kind::Switch)) {
+            assert_eq!(faults(&variable_of(field.key), "FALSE"), 0, "{}", field.key);
+        }
     }
 
     #[test]

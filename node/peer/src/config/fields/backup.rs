@@ -34,7 +34,9 @@ pub(super) const FIELDS: &[Field] = &[
         expected: "true or false",
         doc: "Back up to storage.url. The default is true where storage.url is set and\n\
               backup.directory is not.",
-        set: |config, text| text.parse().map(|value| config.backup.storage = Some(value)).is_ok(),
+        set: |config, text| {
+            text.to_lowercase().parse().map(|value| config.backup.storage = Some(value)).is_ok()
+        },
         get: |config| config.backup.storage.unwrap_or(config.backs_up_to_storage()).to_string(),
     },
     list!(

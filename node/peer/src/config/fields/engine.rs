@@ -116,7 +116,7 @@ pub(super) const FIELDS: &[Field] = &[
         1..=64,
         " jobs",
         engine.slots,
-        "Jobs leased at a time per engine, at most 64 per node. With 1, the next image job comes\n\
+        "Jobs assigned at a time per engine, at most 64 per node. With 1, the next image job comes\n\
          shortly before one ends. 2 helps only if images take under 0.1 s: the second job cannot\n\
          be overtaken by a more urgent one or moved to an idle node, and its max_runtime_s is\n\
          already running. With engine.upstream, the requests that the upstream runs at a time."
