@@ -51,6 +51,7 @@ pub struct Members {
     store: Option<Arc<atelier_artifacts::models::Models>>,
     clock: Arc<dyn Clock>,
     upkeep: Arc<dyn Upkeep>,
+    engine: Option<Arc<dyn atelier_engine::port::Engine>>,
     departures: departure::Departures,
 }
 
@@ -61,6 +62,7 @@ impl Members {
             requests: common.requests.clone(),
             artifacts: common.parts.artifacts.clone(),
             store: common.parts.models.clone(),
+            engine: common.parts.examined.engine.clone(),
             clock: common.parts.clock.clone(),
             upkeep: common.parts.upkeep.clone(),
             departures: Default::default(),

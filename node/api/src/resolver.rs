@@ -124,6 +124,7 @@ impl Resolver {
             let defaults = self.models.model_defaults().await;
             request.fill_size(defaults.width, defaults.height, defaults.steps);
         }
+        request.job.warnings.extend(self.models.too_many_steps(&request.image).await);
         request.fill_guidance(
             state.features() >= features::INPUT_IMAGES && self.models.model_is_guided(),
         );

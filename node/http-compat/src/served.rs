@@ -128,14 +128,25 @@ async fn open(
     fields.end()?;
     let context = call.context();
     if !http.gateway.served.serves(&context, request.model()).await? {
-        let served = http.gateway.models.served_models();
-        let served = if served.is_empty() { "none yet".into() } else { served.join(", ") };
-        let text = messages::model_not_found(request.model().escape_debug(), served);
-        return Err(Problem::new(StatusCode::NOT_FOUND, "model_not_found", text));
+        return Err(not_served(http, &call, request.model()));
     }
     let job = http.gateway.served.open_relay(context, order).await?;
     let attempts = Attempts::new(http.clone(), request.model().to_owned(), job);
     Ok(Exchange::new(http.clone(), call, endpoint, request, attempts, support))
+}
+
+fn not_served(http: &HttpState, call: &HttpRequest, model: &str) -> Problem {
+    let models = &http.gateway.models;
+    let served = models.served_models();
+    let is_listed = models.model_names_for(call.tenant()).iter().any(|name| name == model);
+
+    let text = if is_listed && !served.iter().any(|name| name == model) {
+        messages::model_is_for_images(model)
+    } else {
+        let served = if served.is_empty() { "none yet".into() } else { served.join(", ") };
+        messages::model_not_found(model.escape_debug(), served)
+    };
+    Problem::new(StatusCode::NOT_FOUND, "model_not_found", text)
 }
 
 async fn respond(http: &HttpState, exchange: Exchange, read_ahead: ReadAhead) -> Response {

@@ -25,7 +25,7 @@ request_bodies! {
         priority: Priority,
         /// Seconds from acceptance after which an unfinished job fails. 0: the cluster's setting
         deadline_s: u32,
-        /// Stars the job, so that its results do not expire; with object storage, they are archived
+        /// Keeps the job, so that its results do not expire; with object storage, they are copied there
         keep: bool = boolean().or(false),
     }
 }

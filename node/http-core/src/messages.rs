@@ -163,6 +163,8 @@ atelier_api::message_catalog! {
         "job {job} is {phase} and has {count} images, so none of index {index}";
     pub init_image_missing() = "Init image not found";
     pub model_not_found(model, available) = "no model \"{model}\"; available: {available}";
+    pub model_is_for_images(model) =
+        "\"{model}\" is an image model; send its requests to /v1/images/generations";
     pub model_version_not_found(version, model, available) =
         "no version \"{version}\" of \"{model}\"; available: {available}";
     pub not_implemented(path) =

@@ -78,10 +78,10 @@ pub(super) fn job_routes() -> Vec<Route> {
             .named("cancelJobWithDelete", "Cancels a job")
             .returns(job),
         post("/api/v1/jobs/{id}/keep", keep)
-            .named("keepJob", "Stars a job, so that its results do not expire")
+            .named("keepJob", "Keeps a job, so that its results do not expire")
             .returns(job),
         delete("/api/v1/jobs/{id}/keep", keep)
-            .named("stopKeepingJob", "Removes the star of an unarchived job")
+            .named("stopKeepingJob", "Stops keeping a job that is not in object storage yet")
             .returns(job),
         post("/api/v1/jobs/{id}/retry", retry)
             .named("retryJob", "Submits a failed job again")

@@ -10,8 +10,8 @@ use atelier_state::{Job, NodeId};
 pub struct JobFilter {
     tenant: Option<String>,
     node: Option<NodeId>,
-    /// In lowercase.
-    search: Option<String>,
+    /// Texts that the prompt must all contain, in lowercase.
+    texts: Vec<String>,
     skips_count: bool,
 }
 
@@ -26,8 +26,16 @@ impl JobFilter {
     /// workflow's summary, in any case.
     #[must_use]
     pub fn new(tenant: Option<&str>, node: Option<u64>, search: Option<&str>) -> JobFilter {
-        let (tenant, search) = (tenant.map(str::to_owned), search.map(str::to_lowercase));
-        JobFilter { tenant, node: node.map(NodeId), search, skips_count: false }
+        let (tenant, texts) =
+            (tenant.map(str::to_owned), Vec::from_iter(search.map(str::to_lowercase)));
+        JobFilter { tenant, node: node.map(NodeId), texts, skips_count: false }
+    }
+
+    /// Also requires each of some words to be a part of the prompt, in any order and case.
+    #[must_use]
+    pub fn with_words(mut self, words: &[&str]) -> JobFilter {
+        self.texts.extend(words.iter().map(|word| word.to_lowercase()));
+        self
     }
 
     /// Lets a list's total be too low, so that the list need not look for matches beyond its page.
@@ -46,30 +54,32 @@ impl JobFilter {
 
     /// Whether the state's indexes cover every condition.
     pub(crate) fn is_indexed(&self) -> bool {
-        self.node.is_none() && self.search.is_none()
+        self.node.is_none() && self.texts.is_empty()
     }
 
     pub(crate) fn matches(&self, job: &Job) -> bool {
         #[cfg(test)]
         VISITED.set(VISITED.get() + 1);
-        let has_text = |text: &str| match workflow_of(&job.submit.kind, &job.submit.parameters) {
-            Some(workflow) => contains(&workflow.summary, text),
-            None => convert::parameters(job).is_some_and(|it| contains(&it.prompt, text)),
+        let has_text = || match workflow_of(&job.submit.kind, &job.submit.parameters) {
+            Some(workflow) => self.is_in(&workflow.summary),
+            None => convert::parameters(job).is_some_and(|it| self.is_in(&it.prompt)),
         };
         self.tenant.as_deref().is_none_or(|tenant| *job.submit.tenant == *tenant)
             && self.node.is_none_or(|node| job.last_node == Some(node))
-            && self.search.as_deref().is_none_or(has_text)
+            && (self.texts.is_empty() || has_text())
     }
 
     /// Applies the search alone, to a job that may no longer be in the state.
     pub(crate) fn matches_prompt_of(&self, job: &wire::Job) -> bool {
-        self.search.as_deref().is_none_or(|text| match &job.parameters {
-            Some(wire::job::Parameters::TextToImage(image)) => contains(&image.prompt, text),
-            None => job.workflow.as_ref().is_some_and(|it| contains(&it.summary, text)),
-        })
+        self.texts.is_empty()
+            || match &job.parameters {
+                Some(wire::job::Parameters::TextToImage(image)) => self.is_in(&image.prompt),
+                None => job.workflow.as_ref().is_some_and(|it| self.is_in(&it.summary)),
+            }
     }
-}
 
-fn contains(prompt: &str, lowercase: &str) -> bool {
-    prompt.to_lowercase().contains(lowercase)
+    fn is_in(&self, prompt: &str) -> bool {
+        let prompt = prompt.to_lowercase();
+        self.texts.iter().all(|text| prompt.contains(text))
+    }
 }

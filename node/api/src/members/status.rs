@@ -3,6 +3,7 @@
 use super::{Members, Roster};
 use crate::auth::own_figures::confine_status;
 use crate::{RequestContext, beside, convert};
+use atelier_engine::port::EngineState;
 use atelier_proto::client::v1 as wire;
 use atelier_proto::rpc;
 use atelier_state::State;
@@ -56,6 +57,8 @@ impl Members {
                 state_digest: digest,
                 members,
                 events: Vec::new(),
+                // It may name paths.
+                engine_fault: self.engine_fault().filter(|_| tenant.is_none()).unwrap_or_default(),
                 findings: if tenant.is_some() {
                     Vec::new()
                 } else {
@@ -68,6 +71,13 @@ impl Members {
             Ok(status)
         };
         self.requests.measured(context, rpc::STATUS, operation).await
+    }
+
+    fn engine_fault(&self) -> Option<String> {
+        self.engine.as_ref()?.engines().into_iter().find_map(|engine| match engine {
+            EngineState::Unfit(why) => Some(why),
+            _ => None,
+        })
     }
 }
 

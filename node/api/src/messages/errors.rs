@@ -138,7 +138,7 @@ crate::message_catalog! {
         "a drill cannot start during a rollout; wait until the rollout ends";
 
     // Capacity.
-    pub(crate) queue_full(limit) = "the queue is full: its limit is {limit} jobs; retry later";
+    pub(crate) queue_full(limit) = "the queue is full: its limit is {limit}; retry later";
     pub(crate) queue_bytes_full(bytes, limit) =
         "unfinished jobs use {bytes} bytes, and the limit is {limit}; retry later";
     pub(crate) too_many_tenants(limit) =
@@ -147,9 +147,9 @@ crate::message_catalog! {
     pub(crate) tenant_full(limit) =
         "the tenant has {limit} unfinished jobs, which is its quota; retry later";
     pub(crate) key_jobs_limit(limit, seconds) =
-        "the API key has reached its limit of {limit} jobs a minute; retry in {seconds} s";
+        "the API key has reached its limit of jobs a minute, which is {limit}; retry in {seconds} s";
     pub(crate) key_images_limit(limit, seconds) =
-        "the job would exceed the API key's limit of {limit} images a day; request fewer images, \
+        "the job would exceed the API key's limit of images a day, {limit}; request fewer images, \
          or retry after midnight UTC, in {seconds} s";
     pub(crate) too_many_proposals() = "too many writes are waiting for the Raft log; retry later";
     pub(crate) response_budget_full(limit_kib) =
@@ -234,7 +234,7 @@ crate::message_catalog! {
     pub(crate) image_lost(digest) =
         "the image {digest} is lost: no node has a copy; retry its job to generate it again";
     pub(crate) archived_image_unreadable(digest, reason) =
-        "cannot read the archived image {digest}: {reason}";
+        "cannot read the kept image {digest}: {reason}";
     pub(crate) disk_reserve_reached() =
         "this node's disk is nearly full, and the rest is reserved for the log; free some space, \
          or use another node";
@@ -244,8 +244,8 @@ crate::message_catalog! {
         "the disks are nearly full, and the rest is reserved for tenants that have stored less; \
          delete some of your jobs, or free some space";
     pub(crate) image_store_full(used_mb, limit_mb) =
-        "this node's image store is full ({used_mb} of {limit_mb} MB) and has no archived or \
-         expired image to evict; raise jobs.image_store_mb_max, or wait until jobs are archived or \
+        "this node's image store is full ({used_mb} of {limit_mb} MB) and can evict no \
+         image; raise jobs.image_store_mb_max, or wait until jobs are in object storage or \
          purged";
     pub(crate) artifact_unavailable(digest, unresponsive) =
         "no reachable node has the artifact {digest}; unresponsive nodes: {unresponsive}";
@@ -565,7 +565,7 @@ crate::message_catalog! {
     pub(crate) inventory_busy() = "other inventory reports are in progress; retry later";
     pub(crate) snapshot_failed(reason) = "{reason}";
     pub(crate) archive_backlog_full(limit) =
-        "{limit} kept jobs await archiving, which is the limit; repair the object storage (see \
+        "the kept jobs that await their copy are at the limit of {limit}; repair the object storage (see \
          `atelier doctor`), raise archive.backlog_max, or submit without keep";
     pub(crate) setting_needs_level(needed, level) =
         "this setting needs feature level {needed}, but the cluster is at level {level}";
@@ -587,25 +587,25 @@ crate::message_catalog! {
         "without storage.url, keeping results needs feature level {needed}, but the cluster is at \
          level {level}";
     pub(crate) tenant_stars_full(setting, limit) =
-        "the tenant's starred jobs are at their limit: {setting} is {limit}; remove some stars \
+        "the tenant's kept jobs are at their limit: {setting} is {limit}; stop keeping some \
          (`atelier job keep --undo`), or ask an operator to raise the setting";
     pub(crate) cluster_stars_full(setting, limit) =
-        "the starred jobs of all tenants are at their limit: {setting} is {limit}; remove some \
-         stars (`atelier job keep --undo`), or ask an operator to raise the setting or set storage.url";
+        "the kept jobs of all tenants are at their limit: {setting} is {limit}; stop keeping \
+         some (`atelier job keep --undo`), or ask an operator to raise the setting or set storage.url";
     pub(crate) star_records_full(limit) =
-        "the prompts and parameters of all starred jobs are at their limit of {limit} MB; remove \
-         some stars (`atelier job keep --undo`), or ask an operator to set storage.url";
+        "the prompts and parameters of all kept jobs are at their limit of {limit} MB; stop \
+         keeping some (`atelier job keep --undo`), or ask an operator to set storage.url";
     pub(crate) stars_fill_image_store(limit) =
-        "starred jobs may take {limit} MB, which is half of this node's jobs.image_store_mb_max; \
-         remove some stars (`atelier job keep --undo`), or ask an operator to raise that limit";
+        "kept jobs may take {limit} MB, which is half of this node's jobs.image_store_mb_max; \
+         stop keeping some (`atelier job keep --undo`), or ask an operator to raise that limit";
     pub(crate) star_needs_result(width, height) =
-        "without object storage, a job with images of {width}x{height} can be starred only once \
-         their size in bytes is known; submit it without keep, and star it when it has succeeded";
+        "without object storage, a job with images of {width}x{height} can be kept only once \
+         their size in bytes is known; submit it without keep, and keep it when it has succeeded";
     pub(crate) keep_without_result(job, phase) =
         "job {job} has no results to keep: its phase is {phase}";
-    pub(crate) archive_unavailable(reason) = "cannot read the archive of kept results: {reason}";
+    pub(crate) archive_unavailable(reason) = "cannot read the kept results: {reason}";
     pub(crate) archive_damaged(object) =
-        "the archived object {object} is missing or damaged; restore it in the object storage";
+        "the kept object {object} is missing or damaged; restore it in the object storage";
     pub(crate) backup_failed(reason) = "{reason}";
     pub(crate) mark_not_kept(index) =
         "this node no longer keeps the state at log entry {index}; place another mark";

@@ -11,6 +11,9 @@ use atelier_proto::client::v1 as wire;
 use atelier_state::{State, features};
 use tonic::{Code, Status};
 
+/// Twice Z-Image-Turbo's steps. Up to here, a request need not wait for the model's defaults.
+const STEPS_UNREMARKED: f64 = 16.0;
+
 impl Models {
     /// Whether the cluster's feature level allows samplers, ControlNets and upscaling.
     pub fn has_options(&self) -> bool {
@@ -40,6 +43,18 @@ impl Models {
     /// Returns the noise of a request that names none.
     pub fn default_noise(&self) -> &'static str {
         NOISES[usize::from(self.replica.state().settings().jobs_torch_noise())].name
+    }
+
+    /// Returns a warning if a distilled model would run more than twice its own number of steps.
+    pub(crate) async fn too_many_steps(&self, image: &wire::TextToImage) -> Option<wire::Warning> {
+        let run = (f64::from(image.steps) * editing::strength(image).unwrap_or(1.0)).ceil();
+        if run <= STEPS_UNREMARKED || options::skips_first_pass(image) {
+            return None;
+        }
+
+        let model = self.model_defaults().await;
+        let is_wasteful = !model.guided && model.steps > 0 && run > f64::from(2 * model.steps);
+        is_wasteful.then(|| warning("steps", warnings::steps_on_distilled_model(run, model.steps)))
     }
 
     /// Returns a warning if a job lacks the sampling that its request names. The job cannot always

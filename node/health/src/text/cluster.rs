@@ -244,7 +244,7 @@ fn any_of(nodes: &str) -> String {
     format!("{}{}", if nodes.contains(',') { "any of " } else { "" }, named(nodes))
 }
 
-fn counted(count: &str, noun: &str) -> String {
+pub(super) fn counted(count: &str, noun: &str) -> String {
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 

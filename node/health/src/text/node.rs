@@ -1,5 +1,7 @@
 //! The messages of the checks that each node runs on itself.
 
+use super::cluster::counted;
+
 message_catalog! {
     // The names of checks. Clients match on their English text.
     pub check_raft() = "raft";
@@ -107,7 +109,7 @@ message_catalog! {
     pub image_store_used(used_mb, limit_mb) = "{used_mb} of {limit_mb} MB used";
     pub fix_image_store_full() =
         "this node refuses new jobs: raise jobs.image_store_mb_max, shorten the retention of jobs, \
-         or check that kept results are being archived";
+         or check that kept results reach the object storage";
     pub disk_at_reserve() =
         "this node stores no more images, because the rest of its disk is reserved for the log";
     pub path_hangs(path) = "{path} does not respond";
@@ -122,7 +124,7 @@ message_catalog! {
         "free some space, or move the data directory; a node with a full disk stops participating";
 
     // Certificates.
-    pub certificate_expires(setting, days) = "{setting} expires in {days} days";
+    pub certificate_expires(setting, days) = "{setting} expires in {}", counted(&days, "day");
     pub certificate_expired(setting) = "{setting} has expired";
     pub certificate_reload_failed(reason) = "the changed files were not loaded: {reason}";
     pub certificate_rejected(reason) = "other nodes reject it: {reason}";
@@ -132,18 +134,18 @@ message_catalog! {
         "correct the files; until then the node uses the previous certificates";
 
     // Kept results.
-    pub archive_current() = "no kept job awaits archiving";
+    pub archive_current() = "no kept job awaits its copy to object storage";
     pub archive_backlog(count, minutes) =
-        "kept jobs that await archiving: {count}; the oldest succeeded {minutes} min ago";
+        "kept jobs that await their copy to object storage: {count}; the oldest succeeded {minutes} min ago";
     pub archive_attempt_failed(reason) = "the last attempt failed: {reason}";
     pub archive_at_limit() = "new jobs to be kept are rejected (archive.backlog_max)";
     pub fix_archive() =
-        "repair the object storage, or start the nodes that hold the images; archiving resumes \
+        "repair the object storage, or start the nodes that hold the images; copying resumes \
          by itself. Release a job whose image is lost with `atelier job keep --undo ID`";
     pub archive_needs_level(level, needed) =
-        "at feature level {level} only nodes of the previous version archive; this one needs {needed}";
+        "at feature level {level} only nodes of the previous version copy them; this one needs {needed}";
     pub fix_archive_level() =
-        "upgrade or remove the remaining members; no job is purged while it awaits archiving";
+        "upgrade or remove the remaining members; no job is purged while it awaits its copy";
     pub fix_archive_storage() = "set storage.url on every node, and restart them in turn";
     pub marker_missing(storage) =
         "{storage} lacks this cluster's marker, so it is unmounted, was emptied or is another one; \
@@ -174,7 +176,7 @@ message_catalog! {
     pub backup_hours_old(directory, hours) =
         "the newest in {directory} was made {hours} h ago";
     pub backup_days_old(directory, days) =
-        "the newest in {directory} was made {days} days ago";
+        "the newest in {directory} was made {} ago", counted(&days, "day");
     pub backup_attempt_failed(reason) = "the last attempt failed: {reason}";
     pub backup_incomplete(count) = "it lacks {count} of its images";
     pub backup_lacks_model_files(count) = "it lacks {count} of its model files";

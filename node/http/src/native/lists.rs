@@ -4,6 +4,7 @@ use super::responses::jobs::{DeletedJobs, Jobs, KeptJobs};
 use super::responses::schema_of;
 use super::{Answer, invalid, job_id};
 use crate::admin::act;
+use crate::error::Problem;
 use crate::job::phase_of;
 use crate::query::Query;
 use crate::request::HttpRequest;
@@ -16,6 +17,9 @@ use atelier_http_core::request_bodies;
 use atelier_proto::client::v1 as wire;
 use axum::extract::{Request, State};
 use serde_json::Value;
+
+/// Each word is looked for in every prompt.
+const WORDS_MAX: usize = 32;
 
 request_bodies! {
     DeleteJobsRequest(strict: true) {
@@ -42,6 +46,7 @@ pub(super) fn routes() -> Vec<Route> {
             .named("listJobs", "Lists jobs, newest first")
             .query("limit", range(0, 1_000).about("Jobs per page; by default, or if 0, 100"))
             .query("phase", array(phases).about("Comma-separated or repeated; leased is running"))
+            .query("words", string().about("As search, for each of up to 32 words in any order"))
             .query("node", node.about("Only jobs that this node runs or ran last"))
             .query(
                 "count",
@@ -70,7 +75,8 @@ async fn jobs(State(http): State<HttpState>, call: HttpRequest, query: Query) ->
     let served_model = query.get("served_model").unwrap_or_default().to_owned();
     let pool = query.get("pool").unwrap_or_default().to_owned();
     let request = wire::ListJobsRequest { phases, limit, after, served_model, pool };
-    let mut filter = JobFilter::new(filled(query.get("tenant")), node, filled(query.get("search")));
+    let mut filter = JobFilter::new(filled(query.get("tenant")), node, filled(query.get("search")))
+        .with_words(&words(&query)?);
     if query.get("count").is_some() && !query.says("count") {
         filter = filter.without_count();
     }
@@ -100,6 +106,17 @@ async fn delete(State(http): State<HttpState>, request: Request) -> Answer {
     fields.end()?;
     let ids = ids.map_err(|_| invalid("ids", "expected an array of job ids"))?;
     Ok(ok(&DeletedJobs::new(&http.gateway.jobs.delete_jobs(&context, &ids).await?)))
+}
+
+/// Splits the parameter `words` at white space and commas.
+fn words(query: &Query) -> Result<Vec<&str>, Problem> {
+    let is_separator = |letter: char| letter.is_whitespace() || matches!(letter, ',' | '，');
+    let words = query.all("words").flat_map(|text| text.split(is_separator));
+    let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
+    match words.len() {
+        0..=WORDS_MAX => Ok(words),
+        _ => Err(invalid("words", "expected at most 32; use search for a whole prompt")),
+    }
 }
 
 fn filled(value: Option<&str>) -> Option<&str> {

@@ -47,7 +47,7 @@ request_bodies! {
         deadline_s: u32,
         /// Time limit of one attempt. 0: the cluster's setting
         max_runtime_s: u32,
-        /// Stars the job, so that its results do not expire; with object storage, they are archived
+        /// Keeps the job, so that its results do not expire; with object storage, they are copied there
         keep: bool = boolean().or(false),
         /// Gets a signed POST when the job has ended. At most 512 bytes; see the setting webhooks.allow
         webhook: String,

@@ -10,7 +10,7 @@ pub(super) const BACKLOG_MAX: Field = number(
     10_000,
     (1, 100_000),
     "jobs",
-    "succeeded jobs that may await archiving; at this number, new jobs to be kept are rejected",
+    "kept jobs that may await their copy to object storage; at this number, new jobs to be kept are rejected",
 );
 
 pub(super) static KEEP: Field = Field {
@@ -19,7 +19,7 @@ pub(super) static KEEP: Field = Field {
     least: 0,
     most: 1,
     unit: "",
-    about: "archive the results of every new job of the tenant in object storage",
+    about: "keep the results of every new job of the tenant in object storage",
 };
 
 impl Settings {

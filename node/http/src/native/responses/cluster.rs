@@ -27,7 +27,7 @@ pub(crate) struct Takes {
     pub(crate) image: bool,
     /// Whether this node accepts jobs to be kept
     pub(crate) keep: bool,
-    /// Whether kept jobs stay in the cluster as stars, because it has no object storage
+    /// Whether kept jobs stay in the cluster, because it has no object storage
     pub(crate) stars: bool,
     /// Whether the model uses guidance by default
     pub(crate) guidance: bool,
