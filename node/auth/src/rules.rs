@@ -159,6 +159,7 @@ const HTTP: &[(&str, Permission)] = &[
     ("POST /api/v1/parameters", Generate),
     ("POST /api/v1/inputs", Generate),
     ("POST /api/v1/workflows", Generate),
+    ("POST /mcp", Generate),
     ("POST /v1/images/generations", Generate),
     ("POST /v1/images/edits", Generate),
     ("POST /v1/chat/completions", Generate),

@@ -1,9 +1,9 @@
-//! Other products' APIs: OpenAI's, stable-diffusion-webui's, KServe's and ComfyUI's.
+//! Other products' APIs: OpenAI's, stable-diffusion-webui's, KServe's, ComfyUI's, and MCP.
 //!
 //! ```text
-//!   openai · sdapi · kserve ──► GenerateRequest ──► Gateway
-//!   served ──► Gateway                              relays chat, embeddings and speech
-//!   comfy ──► Gateway                               runs workflows on pools
+//!   openai · sdapi · kserve · mcp ──► GenerateRequest ──► Gateway
+//!   served ──► Gateway                                    relays chat, embeddings and speech
+//!   comfy ──► Gateway                                     runs workflows on pools
 //! ```
 //!
 //! Each maps its fields to the gateway's request, and reports those that it has no use for.
@@ -13,6 +13,7 @@
 
 mod comfy;
 mod kserve;
+mod mcp;
 mod multipart;
 mod openai;
 mod sdapi;
@@ -44,6 +45,7 @@ fn declared() -> Vec<routes::Route> {
         routes::tagged("openai", served::routes()),
         routes::tagged("kserve", kserve::routes()),
         routes::tagged("comfyui", comfy::routes()),
+        routes::tagged("mcp", mcp::routes()),
     ];
     groups.into_iter().flatten().collect()
 }

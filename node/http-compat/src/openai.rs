@@ -7,7 +7,7 @@
 mod edit;
 mod ignored;
 mod size;
-mod stream;
+pub(crate) mod stream;
 
 use self::edit::Edit;
 use super::error::Problem;

@@ -82,7 +82,7 @@ pub(super) async fn answer(
 }
 
 /// Opens the events of a job. A peer that lags is waited for: no other one has this call.
-async fn watched(
+pub(crate) async fn watched(
     http: &HttpState,
     call: &HttpRequest,
     accepted: &wire::SubmitReply,
