@@ -63,10 +63,10 @@ BENCH = $(BUILD) --release && cargo bench --locked --workspace --bench
 
 ##@ Most people need these
 
-demo: tools $(PAGE) ## Build, start three nodes and generate an image: make demo PROMPT="a dog" SEED=7 MODEL=DIR SIZE=256 STEPS=8 PRECISION=q8_0 PEERS=3
+demo: tools $(PAGE) ## Build, start three nodes, generate an image and survive a killed node: make demo PROMPT="a dog" SEED=7 MODEL=DIR SIZE=256 STEPS=8 PRECISION=q8_0 PEERS=3
 	@echo "building $(BACKENDS); the first time takes minutes, later ones seconds"
 	@$(BUILD) $(if $(WITH_CUDA),--release,$(QUICK))
-	@"$(TARGET)/$(if $(WITH_CUDA),release,debug)/atelier" demo --model "$$MODEL" --prompt "$$PROMPT" --seed "$$SEED" --directory demo \
+	@"$(TARGET)/$(if $(WITH_CUDA),release,debug)/atelier" demo --model "$$MODEL" --prompt "$$PROMPT" --seed "$$SEED" --directory demo --failover=auto \
 		$${SIZE:+--size "$$SIZE"} $${STEPS:+--steps "$$STEPS"} $${PRECISION:+--precision "$$PRECISION"} $${PEERS:+--peers "$$PEERS"}
 
 test: tools ## Run the tests and a sample of simulation seeds. CI runs this and make lint.

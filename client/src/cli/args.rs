@@ -19,6 +19,7 @@ use crate::cli::deploy::args::DeployArgs;
 use crate::cli::doctor::args::DoctorArgs;
 use crate::cli::drill::args::DrillArgs;
 use crate::cli::erase::EraseArgs;
+use crate::cli::guesses::GUESSES;
 use crate::cli::help;
 use crate::cli::job::args::{GenerateArgs, JobArgs, JobCommand};
 use crate::cli::lora::args::LoraArgs;
@@ -67,8 +68,8 @@ impl Args {
                 Some(_) => arg.env("").hide_env(true),
                 None => arg,
             });
-            with_output_tip(bare.try_get_matches_from(std::env::args_os()).err().unwrap_or(error))
-                .exit()
+            let error = bare.try_get_matches_from(std::env::args_os()).err().unwrap_or(error);
+            with_output_tip(atelier_suggest::correct(error, GUESSES)).exit()
         })
     }
 

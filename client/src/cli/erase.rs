@@ -14,6 +14,7 @@ use crate::cli::operator::{confirm, who};
 use crate::cli::output::format::OutputArgs;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{named, note, rfc3339};
+use crate::cli::output::wording::count;
 
 /// How long the command waits for the nodes, unless `--timeout` is given.
 const WAIT: Duration = Duration::from_secs(120);
@@ -74,7 +75,8 @@ pub(crate) async fn run(context: &Context, args: EraseArgs) -> Result<Exit, Fail
     for (begun, scope) in scopes.iter().enumerate() {
         client.erase(scope, &author).await.map_err(|error| match begun {
             0 => Failure::from(error),
-            _ => Failure::from(error).hint(format!("the first {begun} erasures have begun")),
+            _ => Failure::from(error)
+                .hint(format!("{} begun", count(begun, "erasure has", "erasures have"))),
         })?;
     }
     context.say_on_interrupt(continues.to_owned());
@@ -225,9 +227,12 @@ fn report_one(
 fn describe(scope: &ErasureScope) -> String {
     let ErasureScope { tenant, jobs, named_files, .. } = scope;
     let kept = scope.kept_jobs.map_or("an unknown number".to_owned(), |jobs| jobs.to_string());
-    let counts = format!("{jobs} jobs in the cluster, {kept} in object storage");
+    let counts = format!("{} in the cluster, {kept} in object storage", count(jobs, "job", "jobs"));
     match scope.job {
         Some(job) => format!("job {job} of tenant {tenant:?}: {counts}"),
-        None => format!("tenant {tenant:?}: {counts}, {named_files} named uploads"),
+        None => format!(
+            "tenant {tenant:?}: {counts}, {}",
+            count(named_files, "named upload", "named uploads")
+        ),
     }
 }

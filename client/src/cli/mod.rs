@@ -22,6 +22,7 @@ mod erase;
 mod failure;
 #[cfg(test)]
 mod fixtures;
+mod guesses;
 mod help;
 mod holders;
 mod job;
@@ -51,7 +52,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use args::{Args, Command};
 use cluster::status;
 use connection::context::Context;
-use connection::explain;
+use connection::{explain, mistake};
 use failure::{Exit, Failure};
 use job::generate;
 use output::printer::Output;
@@ -107,11 +108,15 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Failure> 
     }
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
+    // `deploy` must finish its changes to this machine, and `doctor` has exit codes of its own.
+    let ends_early =
+        !context.connection.watch && !matches!(command, Command::Deploy(_) | Command::Doctor(_));
     let work = async {
         if context.connection.watch { watch(context).await } else { once(context, command).await }
     };
     tokio::select! {
         result = work => result,
+        mistake = mistake::everywhere(context), if ends_early => Err(mistake),
         _ = interrupt.recv() => Err(context.interrupted()),
         _ = terminate.recv() => Err(context.interrupted()),
     }

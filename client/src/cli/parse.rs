@@ -5,6 +5,8 @@ use std::time::Duration;
 use atelier_client::NodeId;
 use atelier_prompt::options::SIDES;
 
+const YEAR_MS: u64 = 366 * 24 * 3_600_000;
+
 /// A seed as it was given; `None` is -1, which asks for a random one.
 pub(crate) type Seed = Option<u64>;
 
@@ -44,6 +46,14 @@ pub(crate) fn prompt(text: &str) -> Result<String, String> {
 
 /// Reads 90, 90s, 1500ms, 10m, 2h or 7d.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    match milliseconds(text)? {
+        ms @ 1..=YEAR_MS => Ok(Duration::from_millis(ms)),
+        _ => Err("expected a time above zero and at most a year".to_owned()),
+    }
+}
+
+/// As [`duration`], of any length.
+pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
     let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
     let unit_ms: u64 = match &text[digits.len()..] {
         "ms" => 1,
@@ -56,10 +66,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let number: u64 = digits.parse().map_err(|_| {
         format!("{digits:?} is not a whole number; expected a time such as 90s or 10m")
     })?;
-    match number.checked_mul(unit_ms) {
-        Some(ms) if (1..=366 * 24 * 3_600_000).contains(&ms) => Ok(Duration::from_millis(ms)),
-        _ => Err("expected a time above zero and at most a year".to_owned()),
-    }
+    Ok(number.saturating_mul(unit_ms))
 }
 
 /// Reads the id of a member.

@@ -48,3 +48,36 @@ fn the_demo_fails_with_the_reason_of_an_engine_that_cannot_load() {
     assert_eq!(output.status.code(), Some(1), "{notes}");
     assert!(notes.contains("vae/config.json"), "{notes}");
 }
+
+#[test]
+fn the_demo_kills_a_worker_and_the_job_resumes_with_the_same_bytes() {
+    let directory = tempfile::tempdir().unwrap();
+    let output = demo(directory.path(), &Setup::default().model, &["--failover"]);
+    let [report, notes] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    assert!(output.status.success(), "{report}{notes}");
+
+    let node_that = |text: &str| {
+        let line = report.lines().find(|line| line.contains(text));
+        line.unwrap_or_else(|| panic!("no {text:?} in {report}")).split_whitespace().nth(1).unwrap()
+    };
+    let killed = node_that("was killed after step");
+    assert_ne!(node_that("resumed the job"), killed);
+    assert!(report.contains("all 12 images are the same, byte for byte"), "{report}");
+
+    let cluster = report.rsplit_once(" are in ").unwrap().1.trim();
+    let log = std::fs::read_to_string(format!("{cluster}/peer-{killed}.log")).unwrap();
+    assert_eq!(log.matches("Running on local URL").count(), 2, "it has started twice");
+}
+
+#[test]
+fn a_failover_that_cannot_be_shown_is_refused_or_with_auto_skipped() {
+    let (directory, model) = (tempfile::tempdir().unwrap(), Setup::default().model);
+    for (flag, code) in [("--failover", 2), ("--failover=auto", 0)] {
+        let output = demo(directory.path(), &model, &[flag, "--peers", "1"]);
+        let notes = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code() == Some(code) && notes.contains("needs three nodes"),
+            "{notes}"
+        );
+    }
+}

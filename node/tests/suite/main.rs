@@ -12,6 +12,7 @@ mod bucket_models;
 mod builds;
 mod cancel;
 mod cards;
+mod causes;
 mod clock;
 mod cpu_fallback;
 mod demo;

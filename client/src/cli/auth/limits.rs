@@ -5,6 +5,7 @@ use atelier_client::{Author, Client, Error, SettingChange, SettingValue, Setting
 use super::args::LimitArgs;
 use crate::cli::config::change::find;
 use crate::cli::output::json::auth::LimitsView;
+use crate::cli::output::wording::Wording;
 
 pub(super) const JOBS_PER_MINUTE_MAX: u64 = 10_000_000;
 pub(super) const IMAGES_PER_DAY_MAX: u64 = 1_000_000_000;
@@ -44,7 +45,9 @@ pub(super) async fn set(
 
 /// Describes the limits; `None` if there are none.
 pub(super) fn describe(limits: LimitsView) -> Option<String> {
-    let jobs = limits.jobs_per_minute.map(|limit| format!("{limit} jobs a minute"));
-    let images = limits.images_per_day.map(|limit| format!("{limit} images a day"));
+    let jobs = limits.jobs_per_minute.map(|limit| Wording::stdout().jobs(limit) + " a minute");
+    let images = limits
+        .images_per_day
+        .map(|limit| Wording::stdout().count(limit, "image", "images") + " a day");
     jobs.into_iter().chain(images).reduce(|jobs, images| format!("{jobs} and {images}"))
 }

@@ -19,6 +19,7 @@ use crate::cli::output::json::pool::PoolView;
 use crate::cli::output::json::region::RegionsView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note, toy_notice, wrapped};
+use crate::cli::output::wording::count;
 use crate::cli::pool;
 use crate::cli::quorum::{Voters, to_wire, zone_warning};
 use crate::cli::region;
@@ -48,8 +49,8 @@ pub(crate) async fn run(context: &Context, stale: bool) -> Result<Exit, Failure>
     );
     let split = atelier_health::cluster_ids::check(&statuses.cluster_ids());
     view.warnings.extend(split.map(|finding| format!("{}; {}", finding.found, finding.fix)));
+    let mut of_engines = [statuses.engine_faults(), of_engines.unwrap_or_default()].concat();
     view.warnings.extend(statuses.warnings());
-    let mut of_engines = of_engines.unwrap_or_default();
     let pools = pools.unwrap_or_default();
     view.pools = pools.iter().map(PoolView::new).collect();
     let (models, regions) = (models.unwrap_or_default(), regions.filter(|it| it.primary.is_some()));
@@ -262,9 +263,8 @@ pub(crate) fn arithmetic(view: &StatusView) -> String {
     let features = view.features.filter(|level| *level > 0);
     let features = features.map(|level| format!("; feature level {level}")).unwrap_or_default();
     let left = tolerates.saturating_sub(voters - alive);
-    format!(
-        "{name}{alive} of {voters} voters alive, quorum {quorum}, {left} more may fail{features}"
-    )
+    let voters = count(voters, "voter", "voters");
+    format!("{name}{alive} of {voters} alive, quorum {quorum}, {left} more may fail{features}")
 }
 
 fn row(peer: &PeerView) -> Vec<String> {

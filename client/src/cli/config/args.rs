@@ -17,6 +17,7 @@ pub(crate) struct ConfigArgs {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
     /// Show settings; with one key, print only its value
+    #[command(alias = "list")]
     Get {
         /// Keys to show [default: all]
         keys: Vec<String>,
@@ -25,7 +26,7 @@ pub(crate) enum ConfigCommand {
     },
     /// Change settings atomically; they apply to every node without a restart
     Set {
-        /// KEY=VALUE, where VALUE is a number, true, false, text, a comma-separated list, or default
+        /// KEY=VALUE, where VALUE is a number, a time such as 30d, true, false, text, a comma-separated list, or default
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = assignment)]
         assignments: Vec<Assignment>,
         #[command(flatten)]

@@ -13,6 +13,7 @@ use crate::cli::operator::who;
 use crate::cli::output::json::queue::SettingDifference;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note};
+use crate::cli::parse::milliseconds;
 
 /// The value of a setting that goes back to its default.
 pub(super) const DEFAULT_WORD: &str = "default";
@@ -188,9 +189,11 @@ fn read(settings: &Settings, assignment: &Assignment) -> Result<SettingChange, F
             SettingValue::Flag(flag)
         }
         Some(Setting { least, most, unit, .. }) => {
-            let expected = || format!("a whole number from {least} to {most} {unit}");
+            let or_time =
+                if unit_ms(unit).is_some() { ", or a time such as 90s or 30d" } else { "" };
+            let expected = || format!("a whole number from {least} to {most} {unit}{or_time}");
             let fits = |number: &u64| (*least..=*most).contains(number);
-            let number = value.parse().ok().filter(fits);
+            let number = value.parse().ok().or_else(|| time_in(unit, value)).filter(fits);
             SettingValue::Number(number.ok_or_else(|| wrong(expected().trim_end().to_owned()))?)
         }
         None => {
@@ -202,6 +205,20 @@ fn read(settings: &Settings, assignment: &Assignment) -> Result<SettingChange, F
         }
     };
     Ok(SettingChange { key: key.clone(), value: Some(value) })
+}
+
+fn unit_ms(unit: &str) -> Option<u64> {
+    match unit {
+        "ms" => Some(1),
+        "s" => Some(1_000),
+        _ => None,
+    }
+}
+
+/// Converts a time such as `30d` to a setting's unit, if that is exact.
+fn time_in(unit: &str, text: &str) -> Option<u64> {
+    let (ms, unit_ms) = (milliseconds(text).ok()?, unit_ms(unit)?);
+    ms.is_multiple_of(unit_ms).then_some(ms / unit_ms)
 }
 
 /// Finds a setting by its key.
@@ -233,4 +250,17 @@ pub(crate) fn cells(setting: &Setting) -> Vec<String> {
         range,
         dash((!setting.about.is_empty()).then_some(&setting.about)),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_converted_exactly_and_only_for_a_setting_that_is_one() {
+        assert_eq!(time_in("s", "30d"), Some(2_592_000));
+        assert_eq!(time_in("s", "3650d"), Some(315_360_000));
+        assert_eq!(time_in("ms", "2s"), Some(2_000));
+        assert_eq!([time_in("s", "1500ms"), time_in("jobs", "30d"), time_in("s", "1w")], [None; 3]);
+    }
 }

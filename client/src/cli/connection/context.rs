@@ -4,6 +4,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use atelier_client::{Client, Options};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use super::args::Connection;
 use super::retry_notice;
@@ -30,12 +32,14 @@ pub(crate) struct Context {
     pause: Mutex<Option<String>>,
     pub(crate) line: LiveLine,
     names: Arc<Names>,
+    /// Notified when a request is retried because no node has served it.
+    unserved: Arc<Notify>,
 }
 
 impl Context {
     pub(crate) fn new(connection: Connection, output: Output) -> Self {
-        let (on_interrupt, pause, line, names) = Default::default();
-        Self { connection, output, on_interrupt, pause, line, names }
+        let (on_interrupt, pause, line, names, unserved) = Default::default();
+        Self { connection, output, on_interrupt, pause, line, names, unserved }
     }
 
     /// Makes a client; a call may take `default`, a watch as long as it needs, unless a timeout
@@ -95,8 +99,8 @@ impl Context {
 
     pub(crate) fn client_with(&self, options: Options) -> Result<Client, Failure> {
         let (region, tls) = (self.connection.region.clone(), self.connection.tls.read()?);
-        let (who, on_repeat) = (operator::who(), retry_notice::told(self.line.clone()));
-        let options = Options { region, who, tls, on_repeat, ..options };
+        let on_repeat = retry_notice::told(self.line.clone(), self.unserved.clone());
+        let options = Options { region, who: operator::who(), tls, on_repeat, ..options };
         self.connect(&self.connection.endpoints, options)
     }
 
@@ -125,6 +129,13 @@ impl Context {
             Some(key) => Client::connect_with_key(endpoints, options, key)?,
             None => Client::connect(endpoints, options)?,
         })
+    }
+
+    /// Returns if no node serves a request in the command's first moments, and otherwise never.
+    pub(super) async fn first_request_failed(&self) {
+        if timeout(retry_notice::ELECTION, self.unserved.notified()).await.is_err() {
+            std::future::pending::<()>().await;
+        }
     }
 
     pub(crate) fn say_on_interrupt(&self, hint: String) {

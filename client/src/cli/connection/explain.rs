@@ -1,12 +1,12 @@
 //! Diagnoses why no node could serve a command: unreachable nodes, lost quorum or an election.
 
-use atelier_client::{Member, Role, Survey};
+use atelier_client::{Error, Member, Role, Survey};
 use atelier_health::{Message, Unformed};
 
 use super::args::ENDPOINT_DEFAULT;
 use super::context::{Context, PATIENCE_ASK};
+use super::mistake;
 use super::wire_status::Statuses;
-use super::wrong_port;
 use crate::cli::address::same;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::quorum::Voters;
@@ -34,8 +34,11 @@ pub(crate) async fn explain(context: &Context, failure: Failure) -> Failure {
              operator to run `atelier doctor`",
         );
     }
+    if let Some(mistake) = mistake::first(context, &survey).await {
+        return Failure { exit: failure.exit, ..mistake };
+    }
     failure
-        .hints(where_to_look(context, &survey).await)
+        .hints(nobody(asks_default(context)))
         // Who is refused for that hears of a broken line at most.
         .hints(context.connection.tls.lacks_certificate())
 }
@@ -44,22 +47,6 @@ pub(crate) async fn explain(context: &Context, failure: Failure) -> Failure {
 pub(crate) fn denied(survey: &Survey) -> Option<Failure> {
     let mut errors = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
     errors.find_map(|error| Some(Failure::denied(error.denial()?, error.to_string())))
-}
-
-/// Where nobody answers: what to look at.
-pub(crate) async fn where_to_look(context: &Context, survey: &Survey) -> Vec<String> {
-    let errors = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
-    let mut texts = errors.map(|error| format!("{error:?}").to_lowercase());
-    if texts.any(|text| text.contains("certificate") && text.contains("expired")) {
-        let renew = "a certificate has expired: issue a new one with `atelier deploy certificate`; \
-                     a node reloads its files within seconds";
-        return vec![renew.to_owned()];
-    }
-    if let Some(hint) = wrong_port::hint_with_tls(survey) {
-        return vec![hint];
-    }
-    let other_port = wrong_port::hint(&context.connection.endpoints).await;
-    other_port.into_iter().chain(nobody(asks_default(context))).collect()
 }
 
 /// Whether the cluster is looked for where nobody said that there is one.
@@ -173,17 +160,24 @@ pub(crate) async fn no_response(context: &Context, survey: &Survey) -> Failure {
     if let Some(denied) = denied(survey) {
         return denied;
     }
-    let why = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
+    if let Some(mistake) = mistake::first(context, survey).await {
+        return mistake;
+    }
+    let errors = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
+    let why = errors.flat_map(|error| match error {
+        Error::Unavailable { tried, .. } => tried.iter().map(ToString::to_string).collect(),
+        other => vec![other.to_string()],
+    });
     Failure::new(Exit::Unavailable, "no node responds")
-        .why(why.map(ToString::to_string).collect::<Vec<_>>())
-        .hints(where_to_look(context, survey).await)
+        .why(why)
+        .hints(nobody(asks_default(context)))
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 mod tests {
     use super::*;
-    use atelier_client::{Answer, Error, Status};
+    use atelier_client::{Answer, Status};
     use std::collections::BTreeMap;
 
     fn member(node: u64) -> Member {

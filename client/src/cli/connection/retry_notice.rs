@@ -1,20 +1,25 @@
 //! Reports that a request is being retried, and why.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use atelier_client::{OnRepeat, Repeat};
+use tokio::sync::Notify;
 
 use crate::cli::output::progress::LiveLine;
 
 /// An election is over by then, and worth no word.
-const ELECTION: Duration = Duration::from_secs(2);
+pub(super) const ELECTION: Duration = Duration::from_secs(2);
 
 /// Tells each reason once: that there is no room at once, that nobody can serve the call after the
 /// time of an election.
-pub(crate) fn told(line: LiveLine) -> OnRepeat {
+pub(crate) fn told(line: LiveLine, on_unserved: Arc<Notify>) -> OnRepeat {
     let (full, unserved) = (AtomicBool::new(false), AtomicBool::new(false));
     OnRepeat::from_fn(move |repeat| {
+        if !repeat.full {
+            on_unserved.notify_one();
+        }
         let told = if repeat.full { &full } else { &unserved };
         let is_worth_a_word = repeat.full || repeat.spent >= ELECTION;
         if is_worth_a_word && !told.swap(true, Ordering::Relaxed) {

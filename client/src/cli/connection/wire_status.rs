@@ -1,5 +1,7 @@
 //! Reads the parts of each endpoint's status that the library's `Status` lacks.
 
+use std::collections::BTreeMap;
+
 use atelier_client::{Answer, Survey};
 use atelier_proto::client::v1::{
     Finding, StatusReply, StatusRequest, atelier_client::AtelierClient,
@@ -7,6 +9,7 @@ use atelier_proto::client::v1::{
 use futures_util::future::join_all;
 
 use super::context::{Context, PATIENCE_ASK};
+use crate::cli::output::text::{named, plain};
 
 /// The addresses that have responded, with their statuses.
 pub(crate) struct Statuses(Vec<(String, StatusReply)>);
@@ -26,6 +29,19 @@ impl Statuses {
 
     pub(crate) fn cluster_ids(&self) -> Vec<(String, u64)> {
         self.0.iter().map(|(address, status)| (address.clone(), status.cluster_id)).collect()
+    }
+
+    /// Returns one line for each reason why engines cannot run jobs.
+    pub(crate) fn engine_faults(&self) -> Vec<String> {
+        let mut nodes: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+        for (_, status) in self.0.iter().filter(|(_, status)| !status.engine_fault.is_empty()) {
+            nodes.entry(&status.engine_fault).or_default().push(status.node);
+        }
+
+        let line = |(fault, nodes): (&str, Vec<u64>)| {
+            format!("the engine of {} is unfit: {}", named(&nodes), plain(fault))
+        };
+        nodes.into_iter().map(line).collect()
     }
 
     /// Returns one line for each check that some node fails.

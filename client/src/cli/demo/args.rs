@@ -62,6 +62,16 @@ pub(crate) struct DemoArgs {
     pub(crate) directory: PathBuf,
     #[command(flatten)]
     pub(crate) metadata: Metadata,
+    /// Then kill a worker in the middle of a job, and check that the job resumes with the same
+    /// result; auto skips this where fewer than two engines fit
+    #[arg(
+        long,
+        value_name = "WHEN",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "always"
+    )]
+    pub(crate) failover: Option<When>,
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..=7))]
     pub(crate) peers: u16,
@@ -72,4 +82,10 @@ pub(crate) struct DemoArgs {
     /// Path of atelierd [default: next to this program, or on PATH]
     #[arg(long, value_name = "PATH")]
     pub(crate) atelierd: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum When {
+    Always,
+    Auto,
 }

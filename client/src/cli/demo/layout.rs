@@ -31,6 +31,7 @@ pub(super) struct Layout {
     pub(super) atelierd: PathBuf,
     pub(super) nodes: Vec<Node>,
     pub(super) is_toy: bool,
+    pub(super) shows_failover: bool,
     asked_port: u16,
     base_port: u16,
     resumed: bool,
@@ -55,6 +56,7 @@ impl Layout {
         args: &DemoArgs,
         atelierd: PathBuf,
         engines: Engines,
+        shows_failover: bool,
     ) -> anyhow::Result<Self> {
         let Engines { nodes: settings, is_toy, .. } = engines;
         let mut settings = settings.into_iter();
@@ -76,12 +78,24 @@ impl Layout {
             args.peers
         );
         for node in &nodes {
-            std::fs::write(&node.config, config(node, &nodes))
+            // By default, only a slow step is worth a checkpoint.
+            let checkpoints = if shows_failover { "\n[jobs]\ncheckpoint_steps = 1\n" } else { "" };
+            std::fs::write(&node.config, config(node, &nodes) + checkpoints)
                 .with_context(|| format!("cannot write {}", node.config.display()))?;
         }
         let directory = args.directory.clone();
         let asked_port = args.base_port;
-        Ok(Self { directory, cluster, atelierd, nodes, is_toy, asked_port, base_port, resumed })
+        Ok(Self {
+            directory,
+            cluster,
+            atelierd,
+            nodes,
+            is_toy,
+            shows_failover,
+            asked_port,
+            base_port,
+            resumed,
+        })
     }
 
     /// What a person should know about the choice.

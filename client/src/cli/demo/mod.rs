@@ -8,6 +8,7 @@
 
 pub(crate) mod args;
 mod engines;
+mod failover;
 mod layout;
 mod nodes;
 pub(crate) mod plan;
@@ -19,10 +20,12 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::IsTerminal;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use atelier_client::{Client, Event, JobRequest, NodeId, Options, Phase, Stage, Survey};
+use atelier_client::{
+    Client, Event, Image, JobInfo, JobRequest, NodeId, Options, Phase, Stage, Survey,
+};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -34,6 +37,7 @@ use crate::cli::job::timeline::Timeline;
 use crate::cli::output::files;
 use crate::cli::output::progress::{LiveLine, Progress};
 use crate::cli::output::text::note;
+use crate::cli::output::wording::count;
 use args::DemoArgs;
 use engines::EngineWatch;
 use layout::Layout;
@@ -85,7 +89,11 @@ pub(super) async fn run(context: &Context, mut args: DemoArgs) -> Result<Exit, F
         note(&words);
     }
     if let Some(model) = args.model.as_ref().or(args.transformer.as_ref()) {
-        note(&format!("starting {} nodes with the model {}", args.peers, model.display()));
+        note(&format!(
+            "starting {} with the model {}",
+            count(args.peers, "node", "nodes"),
+            model.display()
+        ));
     }
     let mut peers = Peers::start(&layout)?;
     // Children are started only here, on the main thread: they are told when it dies.
@@ -144,7 +152,8 @@ async fn prepare(args: &DemoArgs, atelierd: PathBuf) -> Result<Layout, Failure> 
     if let Some(words) = &engines.note {
         note(words);
     }
-    Ok(Layout::prepare(args, atelierd, engines)?)
+    let shows_failover = failover::is_shown(args, engines.nodes.len())?;
+    Ok(Layout::prepare(args, atelierd, engines, shows_failover)?)
 }
 
 /// Returns at the deadline; never without one.
@@ -167,6 +176,11 @@ async fn draw(
     let client = Client::connect(layout.endpoints(), Options::default())?;
     let (progress, engines) = (Progress::new(&context.line), EngineWatch::new(layout)?);
     let (unfinished, is_running) = (Cell::new("the nodes were not ready"), Cell::new(false));
+    let observe = |event: &Event| {
+        engines.changed.set(Instant::now());
+        is_running.set(event.job.phase == Phase::Leased);
+        progress.fill(steps_done(event));
+    };
     let work = async {
         progress.say("waiting for the nodes to be ready");
         ready(peers).await?;
@@ -182,9 +196,7 @@ async fn draw(
         let mut timeline = Timeline::new(Instant::now());
         let generated = client.run(&request, |_, event| {
             timeline.observe(event, Instant::now());
-            engines.changed.set(Instant::now());
-            is_running.set(event.job.phase == Phase::Leased);
-            progress.fill(steps_done(event));
+            observe(event);
             progress.tell(event);
         });
         let (job, images) = tokio::select! {
@@ -192,14 +204,17 @@ async fn draw(
             never = restart_dead(layout, peers, &context.line) => match never {},
         };
         let timeline = timeline.finish(Instant::now());
-        if images.is_empty() {
-            let what = format!("job {} has no images", job.id());
-            return Err(Failure::new(Exit::Failed, what));
-        }
         job.warnings().iter().for_each(|warning| progress.remark(&format!("warning: {warning}")));
-        let images = args.metadata.apply(&job, images);
-        let files = files::write(&layout.picture(&args.prompt, request.get_seed()), &images)?;
-        Ok(Report { files, job: job.summary().clone(), leader, start, timeline, flags })
+        let files = save(args, &layout.picture(&args.prompt, request.get_seed()), &job, images)?;
+        let (job, failover) = (job.summary().clone(), Vec::new());
+        let mut report = Report { files, job, leader, start, timeline, flags, failover };
+        if layout.shows_failover {
+            unfinished.set("the failover did not finish");
+            progress.say("running a job again, and killing its worker");
+            report.failover = failover::show(&client, layout, peers, &report.job, observe).await?;
+            report.leader = able(&client, peers).await?;
+        }
+        Ok(report)
     };
     let has_lease = async || {
         let status = client.status().await;
@@ -214,6 +229,18 @@ async fn draw(
     }
     let (what, logs) = (unfinished.get(), layout.cluster.display());
     Err(Failure::new(Exit::Failed, format!("{what} in time; see the logs in {logs}")))
+}
+
+fn save(
+    args: &DemoArgs,
+    path: &Path,
+    job: &JobInfo,
+    images: Vec<Image>,
+) -> Result<Vec<PathBuf>, Failure> {
+    if images.is_empty() {
+        return Err(Failure::new(Exit::Failed, format!("job {} has no images", job.id())));
+    }
+    Ok(files::write(path, &args.metadata.apply(job, images))?)
 }
 
 /// The demo's job, and the flags that give `atelier generate` the same size and steps.

@@ -67,6 +67,18 @@ impl Peers {
         Ok(pid)
     }
 
+    /// Kills a node and its engine, as a power cut would.
+    pub(super) fn kill(&self, id: NodeId) {
+        self.children.get(&id).inspect(|peer| peer.kill_group());
+    }
+
+    /// Waits until a killed node has released its files, and starts it again.
+    pub(super) async fn revive(&mut self, layout: &Layout, id: NodeId) -> anyhow::Result<i32> {
+        let peer = self.children.get_mut(&id).context("no such node")?;
+        peer.wait(Instant::now() + STOP_TIMEOUT).await;
+        self.restart(layout, id)
+    }
+
     /// Process ids by node.
     pub(super) fn pids(&self) -> impl Iterator<Item = (NodeId, i32)> {
         self.children.iter().map(|(id, peer)| (*id, peer.pid.as_raw_nonzero().get()))

@@ -10,6 +10,7 @@ use super::layout::Layout;
 use super::nodes::Peers;
 use crate::cli::job::timeline::Timeline;
 use crate::cli::output::text::{dash, seconds};
+use crate::cli::output::wording::Wording;
 
 /// A picture and how it came about.
 pub(super) struct Report {
@@ -20,6 +21,8 @@ pub(super) struct Report {
     pub(super) timeline: Timeline,
     /// The flags of `generate` for the same size and steps, each after a space.
     pub(super) flags: String,
+    /// What happened in the failover, if one was shown.
+    pub(super) failover: Vec<String>,
 }
 
 impl Report {
@@ -28,6 +31,9 @@ impl Report {
         let mut text = String::new();
         self.result(&mut text);
         self.times(&mut text);
+        if !self.failover.is_empty() {
+            line(&mut text, &format!("\nFailover:\n  {}", self.failover.join("\n  ")));
+        }
         self.more(&mut text, layout, peers, stays);
         text.trim_end().to_owned()
     }
@@ -52,7 +58,13 @@ impl Report {
         line(text, &row("cluster startup", self.start));
         for (stage, took) in rows {
             match (stage, steps) {
-                ("denoise", 1..) => line(text, &row(&format!("denoise, {steps} steps"), took)),
+                ("denoise", 1..) => line(
+                    text,
+                    &row(
+                        &format!("denoise, {}", Wording::stdout().count(steps, "step", "steps")),
+                        took,
+                    ),
+                ),
                 _ => line(text, &row(stage, took)),
             }
         }

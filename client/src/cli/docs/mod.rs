@@ -8,3 +8,4 @@ mod commands;
 mod links;
 mod pages;
 mod reference;
+mod words;

@@ -21,7 +21,7 @@ pub(super) fn pages() -> Vec<(PathBuf, String)> {
 }
 
 /// The files in a folder and its subfolders. All paths are relative to the root.
-fn files_below(folder: &Path) -> Vec<PathBuf> {
+pub(super) fn files_below(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(root().join(folder)).unwrap() {
         let path = folder.join(entry.unwrap().file_name());

@@ -12,7 +12,7 @@ use atelier_prompt::label::TOY;
 use atelier_proto::client::v1::{Finding, FindingLevel};
 
 use crate::cli::connection::context::{Context, PATIENCE_ASK};
-use crate::cli::connection::explain::{denied, where_to_look};
+use crate::cli::connection::explain::no_response;
 use crate::cli::connection::reader::furthest;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::cluster::{CheckView, DoctorView};
@@ -32,13 +32,7 @@ pub(crate) async fn run(context: &Context, args: DoctorArgs) -> Result<Exit, Fai
     let survey = context.any_client(PATIENCE_ASK)?.survey().await;
     let Some((address, status)) = furthest(&survey) else {
         // Exit code 1 would mean warnings.
-        if let Some(denied) = denied(&survey) {
-            return Err(Failure { exit: Exit::Usage, ..denied });
-        }
-        let why = survey.answers.iter().filter_map(|one| one.status.as_ref().err());
-        return Err(Failure::new(Exit::Usage, "no node responds, so there is nothing to diagnose")
-            .why(why.map(ToString::to_string).collect::<Vec<_>>())
-            .hints(where_to_look(context, &survey).await));
+        return Err(Failure { exit: Exit::Usage, ..no_response(context, &survey).await });
     };
     let client = context.client_of(address, PATIENCE_ASK)?;
     require_view(&client).await?;

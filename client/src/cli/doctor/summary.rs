@@ -7,6 +7,7 @@ use atelier_proto::client::v1::{Finding, FindingLevel};
 
 use super::{SEVERITIES, scope, severity};
 use crate::cli::output::text::{plain, with_toy_marked, wrapped};
+use crate::cli::output::wording::Wording;
 
 /// The columns before the text, which hold the level.
 const MARGIN: usize = 6;
@@ -60,7 +61,13 @@ pub(super) fn render(findings: &[(Option<u64>, Finding)], all: bool, columns: us
         }
     }
     if !all {
-        write("ok", &format!("{} checks passed; --all lists them", passed.len()));
+        write(
+            "ok",
+            &format!(
+                "{} passed; --all lists them",
+                Wording::stdout().count(passed.len(), "check", "checks")
+            ),
+        );
     }
     text
 }

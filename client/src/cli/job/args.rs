@@ -110,13 +110,13 @@ pub(crate) enum JobCommand {
     Fetch(FetchArgs),
     /// Cancel jobs by id, or by filter after a confirmation
     Cancel(CancelArgs),
-    /// Star jobs, so that their results do not expire; with object storage, they are archived there
-    #[command(visible_alias = "star")]
+    /// Keep jobs, so that their results do not expire; with object storage, they are copied there
+    #[command(alias = "star")]
     Keep {
         /// Job ids
         #[arg(required = true, value_name = "ID")]
         ids: Vec<JobId>,
-        /// Remove the star of jobs that are not archived yet
+        /// Stop keeping jobs that are not in object storage yet
         #[arg(long)]
         undo: bool,
     },
@@ -162,8 +162,8 @@ impl FetchArgs {
 pub(crate) struct ListArgs {
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
-    /// List the starred jobs that have succeeded, including those that are only in object storage
-    #[arg(long, visible_alias = "starred", conflicts_with_all = ["phase", "served", "pool"])]
+    /// List the kept jobs that have succeeded, including those that are only in object storage
+    #[arg(long, alias = "starred", conflicts_with_all = ["phase", "served", "pool"])]
     pub(crate) kept: bool,
     /// With --kept, list only the jobs that have been purged
     #[arg(long, requires = "kept", conflicts_with_all = ["phase", "served", "pool"])]
@@ -213,7 +213,7 @@ pub(crate) struct CancelArgs {
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum PhaseArg {
     Queued,
-    #[value(alias = "running")]
+    #[value(name = "running", alias = "leased")]
     Leased,
     Succeeded,
     Failed,

@@ -12,6 +12,7 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::job::JobView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::note;
+use crate::cli::output::wording::count;
 
 /// Jobs that are cancelled side by side.
 const CANCELS_MAX: usize = 16;
@@ -61,7 +62,7 @@ pub(super) async fn run(
     if left.is_empty() {
         return Ok(exit);
     }
-    let what = format!("{} jobs were not cancelled", left.len());
+    let what = count(left.len(), "job was", "jobs were") + " not cancelled";
     Err(Failure::new(exit, what).why(left.into_iter().map(|failure| failure.what)))
 }
 

@@ -13,6 +13,7 @@ use crate::cli::operator::confirm;
 use crate::cli::output::json::job::JobView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::note;
+use crate::cli::output::wording::{Wording, count};
 use crate::cli::pool;
 
 /// Requests in flight. The leader commits them together, so thousands of jobs take seconds.
@@ -42,12 +43,16 @@ pub(super) async fn run(context: &Context, args: CancelArgs) -> Result<Exit, Fai
     let outcome = cancel(&client, &jobs).await;
     match context.output.is_json() {
         true => print(context, &outcome.cancelled)?,
-        false => {
-            context.output.line(&format!("{} jobs were cancelled", outcome.cancelled.len()))?
-        }
+        false => context.output.line(
+            &(Wording::stdout().count(outcome.cancelled.len(), "job was", "jobs were")
+                + " cancelled"),
+        )?,
     }
     if outcome.finished > 0 {
-        note(&format!("{} jobs finished before they could be cancelled", outcome.finished));
+        note(&format!(
+            "{} could be cancelled",
+            count(outcome.finished, "job finished before it", "jobs finished before they")
+        ));
     }
     let Some(failure) = outcome.error.map(Failure::from) else { return Ok(Exit::Ok) };
     let exit = if outcome.cancelled.is_empty() { failure.exit } else { Exit::Partial };
@@ -73,13 +78,19 @@ fn describe(jobs: &[JobInfo]) -> String {
     for job in jobs {
         *tenants.entry(&job.tenant).or_default() += 1;
     }
-    let mut text =
-        format!("{} jobs ({} queued, {running} running)", jobs.len(), jobs.len() - running);
+    let mut text = format!(
+        "{} ({} queued, {running} running)",
+        count(jobs.len(), "job", "jobs"),
+        jobs.len() - running
+    );
     for (place, (tenant, count)) in tenants.iter().take(TENANTS_NAMED_MAX).enumerate() {
         text += &format!("{} {count} of {tenant:?}", if place == 0 { ":" } else { "," });
     }
     if tenants.len() > TENANTS_NAMED_MAX {
-        text += &format!(", and those of {} more tenants", tenants.len() - TENANTS_NAMED_MAX);
+        text += &format!(
+            ", and those of {}",
+            count(tenants.len() - TENANTS_NAMED_MAX, "more tenant", "more tenants")
+        );
     }
     text
 }

@@ -1,5 +1,7 @@
 //! `atelier job delete`: deletes the caller's finished jobs, except kept ones.
 
+use std::fmt::Display;
+
 use std::collections::BTreeSet;
 
 use atelier_client::{ArchiveState, Client, DELETE_JOBS_MAX, DeletedJobs, Error, JobId};
@@ -11,6 +13,7 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::operator::confirm;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::note;
+use crate::cli::output::wording::{Wording, count};
 
 /// Jobs that a dry run reads concurrently.
 const READS_MAX: usize = 16;
@@ -24,12 +27,12 @@ pub(super) async fn run(context: &Context, args: DeleteArgs) -> Result<Exit, Fai
         let outcome = predict(&client, &ids).await?;
         note("dry run: nothing was changed");
         print(context, &outcome, true)?;
-        return verdict(&outcome, "would not be");
+        return verdict(&outcome, true);
     }
     if !args.yes {
-        let count = ids.len();
-        note(&format!("this permanently deletes up to {count} jobs, with their images"));
-        confirm(&count.to_string(), "to delete them", "nothing was deleted").await?;
+        let jobs = count(ids.len(), "job, with its", "jobs, with their");
+        note(&format!("this permanently deletes up to {jobs} images"));
+        confirm(&ids.len().to_string(), "to delete them", "nothing was deleted").await?;
     }
     context.say_on_interrupt("some jobs may have been deleted; it is safe to retry".to_owned());
     let mut outcome = DeletedJobs::default();
@@ -52,7 +55,7 @@ pub(super) async fn run(context: &Context, args: DeleteArgs) -> Result<Exit, Fai
         }
     }
     print(context, &outcome, false)?;
-    verdict(&outcome, "were not")
+    verdict(&outcome, false)
 }
 
 /// Sorts the jobs as a deletion would. It does not check the permission to delete them, and cannot
@@ -75,8 +78,7 @@ async fn predict(client: &Client, ids: &[JobId]) -> Result<DeletedJobs, Failure>
 
 fn print(context: &Context, outcome: &DeletedJobs, dry_run: bool) -> Result<(), Failure> {
     if !context.output.is_json() {
-        let verb = if dry_run { "would be" } else { "were" };
-        return context.output.line(&format!("{} jobs {verb} deleted", outcome.deleted.len()));
+        return context.output.line(&deleted(outcome.deleted.len(), dry_run));
     }
     let [deleted, kept, unfinished, missing] =
         [&outcome.deleted, &outcome.kept, &outcome.unfinished, &outcome.missing]
@@ -85,8 +87,22 @@ fn print(context: &Context, outcome: &DeletedJobs, dry_run: bool) -> Result<(), 
     context.output.document(&Document::from(body))
 }
 
+pub(super) fn deleted(jobs: impl Display, dry_run: bool) -> String {
+    match dry_run {
+        true => Wording::stdout().jobs(jobs) + " would be deleted",
+        false => Wording::stdout().count(jobs, "job was", "jobs were") + " deleted",
+    }
+}
+
+pub(super) fn not_deleted(jobs: usize, dry_run: bool) -> String {
+    match dry_run {
+        true => count(jobs, "job", "jobs") + " would not be deleted",
+        false => count(jobs, "job was", "jobs were") + " not deleted",
+    }
+}
+
 /// Fails unless every job was deleted, and gives the reason for each of the others.
-fn verdict(outcome: &DeletedJobs, verb: &str) -> Result<Exit, Failure> {
+fn verdict(outcome: &DeletedJobs, dry_run: bool) -> Result<Exit, Failure> {
     let left = outcome.kept.len() + outcome.unfinished.len() + outcome.missing.len();
     let exit = match left {
         0 => return Ok(Exit::Ok),
@@ -98,7 +114,7 @@ fn verdict(outcome: &DeletedJobs, verb: &str) -> Result<Exit, Failure> {
         (
             &outcome.kept,
             "kept",
-            "a job that was kept when it succeeded may be in the archive; only `atelier erase --job ID` deletes it",
+            "a job that was kept when it succeeded may be in object storage; only `atelier erase --job ID` deletes it",
         ),
         (
             &outcome.unfinished,
@@ -111,7 +127,7 @@ fn verdict(outcome: &DeletedJobs, verb: &str) -> Result<Exit, Failure> {
             "a missing job is unknown, another tenant's, already deleted, or only in object storage",
         ),
     ];
-    let mut failure = Failure::new(exit, format!("{left} jobs {verb} deleted"));
+    let mut failure = Failure::new(exit, not_deleted(left, dry_run));
     for (ids, reason, hint) in reasons.into_iter().filter(|(ids, ..)| !ids.is_empty()) {
         let named = ids.iter().take(NAMED_MAX).map(|id| format!("{id}: {reason}"));
         let more = ids.len().saturating_sub(NAMED_MAX);

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::args::GenerateArgs;
 use super::import;
 use super::inputs::InputImages;
-use super::pause_notice::{NO_WORKER, Waiting, told_while};
+use super::pause_notice::{Waiting, no_worker, told_while};
 use super::stall;
 use super::timeline::Timeline;
 use super::warnings::{self, Shown};
@@ -233,7 +233,7 @@ pub(crate) async fn report_accepted(
         Ok(job) => {
             job.warnings().iter().for_each(|warning| note(&format!("warning: {warning}")));
             if job.waiting_reason() == Some(WaitingReason::NoWorker) {
-                note(NO_WORKER);
+                note(&no_worker(context).await);
             }
         }
         Err(why) => note(&format!("warning: {why}")),

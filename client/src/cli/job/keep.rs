@@ -7,6 +7,7 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::job::JobView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::note;
+use crate::cli::output::wording::Wording;
 
 pub(super) async fn run(context: &Context, ids: Vec<JobId>, undo: bool) -> Result<Exit, Failure> {
     let client = context.client(PATIENCE_CHANGE)?;
@@ -24,7 +25,7 @@ pub(super) async fn run(context: &Context, ids: Vec<JobId>, undo: bool) -> Resul
     }
     if undo && changed.iter().any(|it| it.archive == ArchiveState::Archived) {
         note(
-            "warning: an archived job stays in object storage; `atelier erase --job ID` deletes it",
+            "warning: a job that is in object storage stays there; `atelier erase --job ID` deletes it",
         );
     }
     if context.output.is_json() {
@@ -35,8 +36,9 @@ pub(super) async fn run(context: &Context, ids: Vec<JobId>, undo: bool) -> Resul
         }
         context.output.document(&Document::from(Body::Jobs { jobs, total, next: None }))?;
     } else if !changed.is_empty() {
+        let wording = Wording::stdout();
         let rows = changed.iter().map(|it| {
-            vec![it.job.job.to_string(), it.job.phase.to_string(), it.archive.to_string()]
+            vec![it.job.job.to_string(), wording.phase(it.job.phase), wording.kept(it.archive)]
         });
         context.output.table(&["job", "phase", "archive"], &rows.collect::<Vec<_>>())?;
     }

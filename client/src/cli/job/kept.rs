@@ -10,6 +10,7 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::Body;
 use crate::cli::output::json::job::JobView;
 use crate::cli::output::text::note;
+use crate::cli::output::wording::Wording;
 
 pub(super) async fn run(context: &Context, args: ListArgs) -> Result<Exit, Failure> {
     let (mut query, JobQuery { search, tenant, .. }) = (KeptQuery::default(), args.filter.into());
@@ -32,7 +33,7 @@ pub(super) async fn run(context: &Context, args: ListArgs) -> Result<Exit, Failu
         let job = info.summary();
         vec![
             job.job.to_string(),
-            info.archive().to_string(),
+            Wording::stdout().kept(info.archive()),
             job.artifacts.len().to_string(),
             job.tenant.clone(),
             context.output.moment(job.submitted_ms),

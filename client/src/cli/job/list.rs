@@ -3,6 +3,7 @@
 use atelier_client::{Client, Job, JobInfo, JobInfoPage, JobQuery, Phase};
 
 use super::args::ListArgs;
+use super::pause_notice::explain_list;
 use crate::cli::connection::context::Context;
 use crate::cli::connection::reader::Reader;
 use crate::cli::failure::{Exit, Failure};
@@ -10,6 +11,7 @@ use crate::cli::output::json::Body;
 use crate::cli::output::json::job::JobView;
 use crate::cli::output::printer::Output;
 use crate::cli::output::text::{dash, note, short};
+use crate::cli::output::wording::Wording;
 use crate::cli::pool;
 
 /// A prompt in a list is cut to this.
@@ -35,6 +37,7 @@ pub(super) async fn run(context: &Context, args: ListArgs) -> Result<Exit, Failu
         return Ok(Exit::Ok);
     }
     table(context, page.jobs.iter().map(|job| (job.summary(), job)))?;
+    explain_list(context, &reader.client, &page.jobs).await;
     if let Some(next) = page.next {
         let told = format!("{} of {}", page.jobs.len(), page.total);
         note(&format!("{told}; continue with --after {next}, or use --all"));
@@ -88,7 +91,7 @@ pub(super) fn table<'a>(
 fn row(output: Output, job: &Job, info: &JobInfo) -> Vec<String> {
     vec![
         job.job.to_string(),
-        job.phase.to_string(),
+        Wording::stdout().phase(job.phase),
         dash(job.position),
         dash(job.node),
         job.tenant.clone(),
@@ -99,7 +102,9 @@ fn row(output: Output, job: &Job, info: &JobInfo) -> Vec<String> {
 
 pub(super) fn prompt_cell(job: &JobInfo) -> String {
     let prompt = match job.workflow() {
-        Some(it) if it.summary.is_empty() => Some(format!("workflow of {} nodes", it.nodes)),
+        Some(it) if it.summary.is_empty() => {
+            Some(format!("workflow of {}", Wording::stdout().count(it.nodes, "node", "nodes")))
+        }
         Some(it) => Some(format!("workflow: {}", it.summary)),
         None => job.parameters.as_ref().map(|parameters| parameters.prompt.clone()),
     };

@@ -98,7 +98,7 @@ pub(crate) struct JobOptions {
         value_parser = NonEmptyStringValueParser::new()
     )]
     pub(crate) model_version: Option<String>,
-    /// Star the job, so that its results do not expire; with object storage, they are archived there
+    /// Keep the job, so that its results do not expire; with object storage, they are copied there
     #[arg(long)]
     pub(crate) keep: bool,
     /// Send a signed POST to this URL when the job ends; the setting webhooks.allow must cover it

@@ -3,12 +3,13 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use atelier_client::{Client, Event, JobId, Phase, SettingValue, WaitingReason};
-use tokio::time::{Instant, sleep};
+use atelier_client::{Client, Event, JobId, JobInfo, Phase, SettingValue, WaitingReason};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cli::config::change::find;
-use crate::cli::connection::context::Context;
-use crate::cli::output::text::plain;
+use crate::cli::connection::context::{Context, PATIENCE_ASK};
+use crate::cli::connection::wire_status::Statuses;
+use crate::cli::output::text::{note, plain};
 use crate::cli::queue::pause::{PAUSED, paused_by};
 
 /// How soon it is seen that the job waits.
@@ -16,7 +17,7 @@ const PULSE: Duration = Duration::from_millis(200);
 /// Between two looks at the settings, while the job waits.
 const BETWEEN_LOOKS: Duration = Duration::from_secs(5);
 
-pub(super) const NO_WORKER: &str = "no worker is ready; the job waits until one has started";
+const NO_WORKER: &str = "no worker is ready; the job waits until one has started";
 /// For a caller that may not read who paused the queue, or resume it.
 const PAUSED_BY_OPERATOR: &str = "the queue is paused; an operator must resume it";
 
@@ -56,7 +57,7 @@ pub(crate) async fn told_while<T>(
             if looked.is_some_and(|looked| looked.elapsed() < BETWEEN_LOOKS) {
                 continue;
             }
-            let words = words(client, job).await;
+            let words = words(context, client, job).await;
             looked = Some(Instant::now());
             // The job may have been given to somebody meanwhile.
             let words = words.filter(|_| waiting.0.get().is_some());
@@ -74,7 +75,7 @@ pub(crate) async fn told_while<T>(
 }
 
 /// Says why a job cannot start. It is read each time, because the reason changes without an event.
-async fn words(client: &Client, job: JobId) -> Option<String> {
+async fn words(context: &Context, client: &Client, job: JobId) -> Option<String> {
     if let Some(words) = pause_words(client).await {
         return Some(words);
     }
@@ -82,7 +83,7 @@ async fn words(client: &Client, job: JobId) -> Option<String> {
     let job = client.job_info(job).await.ok()?;
     let words = match job.waiting_reason()? {
         WaitingReason::Paused => return Some(PAUSED_BY_OPERATOR.to_owned()),
-        WaitingReason::NoWorker => NO_WORKER.to_owned(),
+        WaitingReason::NoWorker => no_worker(context).await,
         WaitingReason::Unknown => return None,
         reason => format!("{reason}; the job waits, and loses no attempt"),
     };
@@ -90,6 +91,42 @@ async fn words(client: &Client, job: JobId) -> Option<String> {
         "" => words,
         error => format!("{words} (last error: {})", plain(error)),
     })
+}
+
+/// Says why a job has no worker: an engine is unfit, or none has started yet.
+pub(super) async fn no_worker(context: &Context) -> String {
+    engine_faults(context).await.unwrap_or_else(|| NO_WORKER.to_owned())
+}
+
+/// Says why listed jobs wait, once for each reason.
+pub(super) async fn explain_list(context: &Context, client: &Client, jobs: &[JobInfo]) {
+    let mut counts: Vec<(WaitingReason, usize)> = Vec::new();
+    for reason in jobs.iter().filter_map(JobInfo::waiting_reason) {
+        match counts.iter_mut().find(|(known, _)| *known == reason) {
+            Some((_, count)) => *count += 1,
+            None => counts.push((reason, 1)),
+        }
+    }
+
+    for (reason, count) in counts {
+        let cause = match reason {
+            WaitingReason::Paused => pause_words(client).await,
+            WaitingReason::NoWorker => engine_faults(context).await,
+            _ => None,
+        };
+        let cause = cause.unwrap_or_else(|| reason.to_string());
+        let jobs = if count == 1 { "job waits" } else { "jobs wait" };
+        note(&format!("{count} listed {jobs}: {cause}"));
+    }
+}
+
+async fn engine_faults(context: &Context) -> Option<String> {
+    let read = async {
+        let survey = context.any_client(PATIENCE_ASK).ok()?.survey().await;
+        Some(Statuses::read(context, &survey).await.engine_faults())
+    };
+    let faults = timeout(PATIENCE_ASK, read).await.ok()??;
+    (!faults.is_empty()).then(|| format!("no worker is ready; {}", faults.join("; ")))
 }
 
 /// Says that the queue is paused, and why as far as the history goes back; `None` where it is not,

@@ -6,12 +6,14 @@ use atelier_client::{ArchiveState, Author, Client, Error, JobId, Phase, WebhookS
 use futures_util::stream::{self, StreamExt};
 
 use super::args::PurgeArgs;
+use super::delete::{deleted, not_deleted};
 use crate::cli::connection::context::{Context, PATIENCE_CHANGE};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::operator::{confirm, who};
 use crate::cli::output::json::queue::NotPurgedView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::note;
+use crate::cli::output::wording::{Wording, count};
 
 /// Jobs that one call forgets.
 const PURGE_JOBS_MAX: usize = 1_000;
@@ -22,6 +24,7 @@ pub(crate) async fn purge(context: &Context, args: PurgeArgs) -> Result<Exit, Fa
     let client = context.client(PATIENCE_CHANGE)?;
     let phases: Vec<Phase> = args.phase.iter().copied().map(Phase::from).collect();
     if let Some(phase) = phases.iter().find(|phase| !phase.is_terminal()) {
+        let phase = Wording::stderr().phase(*phase);
         let what = format!("{phase} jobs have not finished and cannot be deleted");
         return Err(Failure::new(Exit::Usage, what)
             .hint(format!("cancel them first: atelier job cancel --phase {phase}")));
@@ -41,8 +44,8 @@ pub(crate) async fn purge(context: &Context, args: PurgeArgs) -> Result<Exit, Fa
         return report(context, wanted, left, true);
     }
     if wanted > 0 && !args.yes {
-        let lost = "their images and errors are deleted too";
-        note(&format!("this permanently deletes {wanted} jobs; {lost}"));
+        let jobs = count(wanted, "job; its", "jobs; their");
+        note(&format!("this permanently deletes {jobs} images and errors are deleted too"));
         confirm(&wanted.to_string(), "to delete them", "nothing was deleted").await?;
     }
     let author = Author { who: who(), why: args.reason, at_ms: 0 };
@@ -60,7 +63,7 @@ pub(crate) async fn purge(context: &Context, args: PurgeArgs) -> Result<Exit, Fa
         }
     }
     if purged < wanted && phases.contains(&Phase::Succeeded) {
-        note("kept jobs are not deleted before they are archived");
+        note("kept jobs are not deleted before they are in object storage");
     }
     if purged < wanted && !phases.is_empty() {
         note("jobs with a pending webhook are skipped; `atelier job delete` deletes them");
@@ -116,17 +119,12 @@ fn report(
         let body = Body::Purged { jobs, dry_run, not_purged: left };
         context.output.document(&Document::from(body))?;
     } else {
-        let verb = if dry_run { "would be" } else { "were" };
-        context.output.line(&format!("{jobs} jobs {verb} deleted"))?;
+        context.output.line(&deleted(jobs, dry_run))?;
     }
     if exit == Exit::Ok {
         return Ok(exit);
     }
-    let verb = if dry_run { "would not be" } else { "were not" };
     let stop = running.map(|id| format!("cancel it first: atelier job cancel {id}"));
     let list = unknown.then(|| "`atelier job list` lists the known jobs".to_owned());
-    Err(Failure::new(exit, format!("{} jobs {verb} deleted", why.len()))
-        .why(why)
-        .hints(stop)
-        .hints(list))
+    Err(Failure::new(exit, not_deleted(why.len(), dry_run)).why(why).hints(stop).hints(list))
 }

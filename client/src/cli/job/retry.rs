@@ -12,6 +12,7 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::job::JobView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::note;
+use crate::cli::output::wording::{Wording, count};
 
 const RETRYABLE: &str = "only a failed job, or one whose image is lost, can be retried";
 
@@ -91,7 +92,10 @@ async fn try_out(context: &Context, client: &Client, args: RetryArgs) -> Result<
                 let info = client.job_info(id).await?;
                 let job = info.summary();
                 if job.phase != Phase::Failed && lost_images(client, job).await.is_empty() {
-                    let what = format!("job {id} is {}, and {RETRYABLE}", job.phase);
+                    let what = format!(
+                        "job {id} is {}, and {RETRYABLE}",
+                        Wording::stderr().phase(job.phase)
+                    );
                     return Err(Failure::new(Exit::Conflict, what));
                 }
                 jobs.push(info);
@@ -129,7 +133,11 @@ fn broken_off(id: JobId, error: Error, tally: Tally) -> Failure {
         return failure;
     }
     let why = format!("job {id}: {}", failure.what);
-    let what = format!("{retried} jobs were retried, and {left} are left");
+    let what = format!(
+        "{} retried, and {} left",
+        count(retried, "job was", "jobs were"),
+        count(left, "is", "are")
+    );
     let go_on = match all {
         true => {
             "continue with `atelier job retry --all`, which skips jobs that were already retried"

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::text::{dash, note, rfc3339};
+use crate::cli::output::wording::Wording;
 
 /// How long the cluster may take to confirm that an image is lost.
 const LOST_CHECK_MAX: Duration = Duration::from_secs(2);
@@ -35,16 +36,17 @@ pub(super) async fn warn_if_lost(client: &Client, job: &Job) {
 /// Prints a job as text, with what only `info` has. The archive state is shown only for a kept job.
 pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Result<Exit, Failure> {
     let archive = info.map_or(ArchiveState::NotKept, JobInfo::archive);
+    let wording = Wording::stdout();
     let mut rows = vec![
         ("job", job.job.to_string()),
-        ("phase", job.phase.to_string()),
+        ("phase", wording.phase(job.phase)),
         ("position", dash(job.position)),
         ("node", dash(job.node)),
         ("tenant", job.tenant.clone()),
         ("priority", job.priority.to_string()),
         ("submitted", context.output.moment(job.submitted_ms)),
         ("finished", dash(job.finished_ms.map(|ms| context.output.moment(ms)))),
-        ("leases", job.leases.to_string()),
+        (wording.choose("attempts", "leases"), job.leases.to_string()),
         ("failed attempts", job.attempts.to_string()),
         ("error", dash((!job.error.is_empty()).then_some(&job.error))),
     ];
@@ -53,7 +55,10 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
     rows.extend((!job.model.is_empty()).then(|| ("model", job.model.clone())));
     rows.extend(info.and_then(JobInfo::pool).map(|pool| ("pool", pool.to_owned())));
     rows.extend(info.and_then(JobInfo::path).map(|path| ("path", path.to_owned())));
-    rows.extend((archive != ArchiveState::NotKept).then(|| ("archive", archive.to_string())));
+    rows.extend(
+        (archive != ArchiveState::NotKept)
+            .then(|| (wording.name("archive"), wording.kept(archive))),
+    );
     rows.extend(job.retry_at_ms.map(|ms| ("retry at", moment(ms))));
     rows.extend(job.deadline_ms.map(|ms| ("deadline", moment(ms))));
     rows.extend(job.max_runtime_s.map(|s| ("max runtime", format!("{s} s"))));
@@ -63,7 +68,7 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
         rows.extend(webhook.error.map(|error| ("webhook error", error)));
     }
     let leases = info.into_iter().flat_map(JobInfo::lease_history);
-    rows.extend(leases.map(|lease| ("lease", describe_lease(&lease))));
+    rows.extend(leases.map(|lease| (wording.choose("attempt", "lease"), describe_lease(&lease))));
     for attempt in &job.failed_attempts {
         let when = attempt.failed_ms.map(moment);
         let text = format!("node {}, {}: {}", dash(attempt.node), dash(when), attempt.error);
@@ -81,7 +86,10 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
         rows.extend(loras.map(|lora| ("lora", format!("{}:{}", lora.name, lora.weight))));
     }
     if let Some(workflow) = info.and_then(JobInfo::workflow) {
-        rows.push(("workflow", format!("{} ({} nodes)", workflow.request, workflow.nodes)));
+        rows.push((
+            "workflow",
+            format!("{} ({})", workflow.request, wording.count(workflow.nodes, "node", "nodes")),
+        ));
         rows.push(("prompt", dash(Some(workflow.summary).filter(|text| !text.is_empty()))));
         rows.extend(workflow.inputs.into_iter().map(|name| ("input", name)));
     }

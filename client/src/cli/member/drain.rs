@@ -13,6 +13,7 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::member::MemberView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{ids, note};
+use crate::cli::output::wording::{Wording, count};
 
 /// Between two looks at what a draining member still draws.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -88,7 +89,11 @@ pub(crate) fn try_out(context: &Context, member: &Member) -> Result<Exit, Failur
         note(&format!("member {} is the leader, and would transfer leadership", member.node));
     }
     note("dry run: nothing was changed");
-    report(context, member, &format!("member {} is running {} jobs", member.node, member.leases))
+    report(
+        context,
+        member,
+        &format!("member {} is running {}", member.node, Wording::stdout().jobs(member.leases)),
+    )
 }
 
 pub(crate) async fn resume(
@@ -176,11 +181,8 @@ async fn idle(context: &Context, client: &Client, member: Member) -> Result<Memb
             return Ok(now);
         }
         if Instant::now() >= deadline {
-            let leases = now.leases;
-            return Err(wait::late(format!(
-                "member {} is still running {leases} jobs",
-                member.node
-            )));
+            let jobs = count(now.leases, "job", "jobs");
+            return Err(wait::late(format!("member {} is still running {jobs}", member.node)));
         }
         sleep(PAUSE).await;
     }

@@ -9,4 +9,5 @@ pub(crate) mod printer;
 pub(crate) mod progress;
 pub(crate) mod spreadsheet;
 pub(crate) mod text;
+pub(crate) mod wording;
 pub(crate) mod yaml;

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use super::format::Format;
 use super::json::{self, Document};
 use super::text::{ago, aligned, plain, plain_lines, rfc3339, with_toy_marked};
+use super::wording::Wording;
 use super::yaml;
 use crate::cli::failure::Failure;
 
@@ -115,6 +116,7 @@ impl Output {
         }
 
         let marked = |row: &Vec<String>| row.iter().map(|cell| with_toy_marked(cell)).collect();
-        self.unmarked_line(&aligned(header, &Vec::from_iter(rows.iter().map(marked))))
+        let header = Vec::from_iter(header.iter().map(|name| Wording::stdout().name(name)));
+        self.unmarked_line(&aligned(&header, &Vec::from_iter(rows.iter().map(marked))))
     }
 }

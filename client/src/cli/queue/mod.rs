@@ -13,6 +13,7 @@ use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::Body;
 use crate::cli::output::json::queue::{QueueView, SettingView};
 use crate::cli::output::text::{dash, note};
+use crate::cli::output::wording::Wording;
 use crate::cli::pool;
 use args::QueueCommand;
 use pause::{PAUSED, authored, paused_by};
@@ -150,7 +151,7 @@ fn totals(context: &Context, stats: &QueueStats) -> Result<(), Failure> {
     let rows = [
         ("queued", stats.queued.to_string()),
         ("queued in backoff", stats.delayed.to_string()),
-        ("leased", stats.leased.to_string()),
+        (Wording::stdout().name("leased"), stats.leased.to_string()),
         ("succeeded", stats.succeeded.to_string()),
         ("failed", stats.failed.to_string()),
         ("cancelled", stats.cancelled.to_string()),

@@ -8,6 +8,7 @@ use super::sample::Snapshot;
 use crate::cli::cluster::status;
 use crate::cli::output::json::member::{MemberView, StatusView};
 use crate::cli::output::text::{ago, aligned, dash, plain, short};
+use crate::cli::output::wording::Wording;
 use crate::cli::worker::summary;
 
 /// Tenants that are shown; who else waits is counted.
@@ -163,7 +164,9 @@ fn tenants(queue: &QueueStats) -> Option<String> {
     let rows: Vec<_> = queue.tenants.iter().take(TENANTS_MAX).map(row).collect();
     let more = queue.tenants.len().saturating_sub(TENANTS_MAX);
     let more = if more > 0 { format!("\nand {more} more tenants") } else { String::new() };
-    let table = || aligned(&["tenant", "queued", "leased", "weight"], &rows) + &more;
+    let table = || {
+        aligned(&["tenant", "queued", Wording::stdout().name("leased"), "weight"], &rows) + &more
+    };
     (!rows.is_empty()).then(table)
 }
 
@@ -171,8 +174,20 @@ fn running(snapshot: &Snapshot<'_>) -> Option<String> {
     let reading = &snapshot.reading;
     let rows: Vec<_> = reading.running.iter().map(|job| job_row(snapshot, job)).collect();
     let more = reading.running_total.saturating_sub(rows.len() as u64);
-    let more = if more > 0 { format!("\nand {more} more jobs") } else { String::new() };
-    let header = ["running", "node", "stage", "tenant", "priority", "leases", "submitted"];
+    let more = if more > 0 {
+        format!("\nand {}", Wording::stdout().count(more, "more job", "more jobs"))
+    } else {
+        String::new()
+    };
+    let header = [
+        "running",
+        "node",
+        "stage",
+        "tenant",
+        "priority",
+        Wording::stdout().choose("attempts", "leases"),
+        "submitted",
+    ];
     (!rows.is_empty()).then(|| aligned(&header, &rows) + &more)
 }
 

@@ -35,7 +35,7 @@ pub(crate) fn line<'a>(workers: impl IntoIterator<Item = &'a MemberView>) -> Str
     }
     let states = joined(states.iter().map(|(state, count)| format!("{count} {state}")));
     let line = format!("ephemeral workers: {}; {jobs} of {slots} slots in use", dash(states));
-    if in_advance == 0 { line } else { format!("{line}, {in_advance} leased in advance") }
+    if in_advance == 0 { line } else { format!("{line}, {in_advance} assigned in advance") }
 }
 
 pub(super) fn state(worker: &MemberView) -> &'static str {
@@ -90,7 +90,7 @@ mod tests {
     fn a_lease_beyond_a_workers_slots_is_named_as_one_in_advance() {
         let mut worker = MemberView::stranger("", Some(4));
         (worker.slots, worker.leases) = (Some(1), Some(2));
-        let expected = "ephemeral workers: 1 up; 1 of 1 slots in use, 1 leased in advance";
+        let expected = "ephemeral workers: 1 up; 1 of 1 slots in use, 1 assigned in advance";
         assert_eq!(line([&worker]), expected);
     }
 

@@ -52,7 +52,7 @@ pub(crate) struct WorkflowOptions {
     /// repeatable
     #[arg(long = "set", value_name = "NODE.INPUT=VALUE", value_parser = assignment)]
     pub(super) values: Vec<(String, String)>,
-    /// Star the job, so that its results do not expire; with object storage, they are archived there
+    /// Keep the job, so that its results do not expire; with object storage, they are copied there
     #[arg(long)]
     pub(super) keep: bool,
     /// Send a signed POST to this URL when the job ends; the setting webhooks.allow must cover it

@@ -19,6 +19,7 @@ use crate::cli::job::pause_notice::{Waiting, told_while};
 use crate::cli::output::files;
 use crate::cli::output::metadata::Metadata;
 use crate::cli::output::progress::Progress;
+use crate::cli::output::wording::count;
 
 /// Jobs that are awaited and downloaded at a time.
 const CONCURRENT_MAX: usize = 8;
@@ -192,9 +193,16 @@ impl Downloads {
     fn finish(self, counts: &Counts) -> Result<(), Failure> {
         let Counts { jobs, failed, warned, images } = *counts;
         let index = self.index.into_inner().path;
-        self.progress.remark(&format!("{images} images written; index: {}", index.display()));
+        self.progress.remark(&format!(
+            "{} written; index: {}",
+            count(images, "image", "images"),
+            index.display()
+        ));
         if warned > 0 {
-            self.progress.remark(&format!("warning: {warned} jobs have warnings; see the index"));
+            self.progress.remark(&format!(
+                "warning: {} warnings; see the index",
+                count(warned, "job has", "jobs have")
+            ));
         }
         let hint = format!("{} has the id, status and error of each job", index.display());
         if let Some(failure) = self.gave_up.into_inner() {
@@ -204,6 +212,10 @@ impl Downloads {
             return Ok(());
         }
         let exit = if images > 0 { Exit::Partial } else { Exit::Failed };
-        Err(Failure::new(exit, format!("{failed} of {jobs} jobs have no image")).hint(hint))
+        Err(Failure::new(
+            exit,
+            format!("{failed} of {} no image", count(jobs, "job has", "jobs have")),
+        )
+        .hint(hint))
     }
 }

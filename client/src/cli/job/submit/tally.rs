@@ -9,6 +9,7 @@ use super::send::Prepared;
 use crate::cli::connection::context::Context;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::output::json::{Body, Document};
+use crate::cli::output::wording::count;
 
 /// A row that was accepted or rejected.
 pub(super) struct Answered {
@@ -144,8 +145,9 @@ impl Tally {
             }
             false => "",
         };
+        let jobs = count(accepted, "job was", "jobs were");
         format!(
-            "{accepted} jobs were accepted up to {unit} {line}; {fix}continue with: {how} (with \
+            "{jobs} accepted up to {unit} {line}; {fix}continue with: {how} (with \
              the same flags){missing}"
         )
     }
@@ -168,7 +170,9 @@ impl Tally {
                 0 => String::new(),
                 earlier => format!(", {earlier} of them earlier"),
             };
-            context.line.remark(&format!("{} jobs accepted{earlier}", self.accepted));
+            context
+                .line
+                .remark(&format!("{} accepted{earlier}", count(self.accepted, "job", "jobs")));
             return Ok(Exit::Ok);
         };
         let refused = self.jobs - self.accepted - self.unknown;
@@ -182,8 +186,10 @@ impl Tally {
         };
         let Self { jobs, unknown, .. } = self;
         let what = match (refused, unknown) {
-            (_, 0) => format!("{refused} of {jobs} jobs were rejected"),
-            (0, _) => format!("the outcome of {unknown} of {jobs} jobs is unknown"),
+            (_, 0) => format!("{refused} of {} rejected", count(jobs, "job was", "jobs were")),
+            (0, _) => {
+                format!("the outcome of {unknown} of {} is unknown", count(jobs, "job", "jobs"))
+            }
             _ => format!(
                 "{refused} of {jobs} jobs were rejected, and the outcome of {unknown} is unknown"
             ),

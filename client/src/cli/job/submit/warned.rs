@@ -8,6 +8,7 @@ use super::tally::Answered;
 use crate::cli::job::options::INPUT_IGNORED;
 use crate::cli::job::warnings;
 use crate::cli::output::text::note;
+use crate::cli::output::wording::count;
 
 /// Jobs that are read at a time.
 const CONCURRENT_MAX: usize = 64;
@@ -50,7 +51,10 @@ impl Warned {
 
     pub(super) fn finish(&self) {
         if self.jobs > 0 {
-            note(&format!("{} jobs have warnings; see: atelier job show ID", self.jobs));
+            note(&format!(
+                "{} warnings; see: atelier job show ID",
+                count(self.jobs, "job has", "jobs have")
+            ));
         }
     }
 }

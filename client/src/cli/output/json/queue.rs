@@ -135,7 +135,9 @@ impl NotPurgedView {
             }
             Some(_) if !self.is_unfinished() => {
                 let job = &self.job;
-                format!("{job}: it is kept and not archived yet; wait, or `job keep --undo {job}`")
+                format!(
+                    "{job}: it is kept and not in object storage yet; wait, or `job keep --undo {job}`"
+                )
             }
             Some(phase) => {
                 format!("{}: it is {phase}, and only finished jobs can be deleted", self.job)
