@@ -22,8 +22,14 @@ export default defineConfig({
   plugins: [plainTags],
   // A proxy may serve the page under a path prefix.
   base: "./",
-  // A data: URL for a small asset is refused by the policy, but for pictures.
-  build: { target: "es2022", assetsInlineLimit: 0, modulePreload: { polyfill: false } },
+  build: {
+    target: "es2022",
+    // A data: URL for a small asset is refused by the policy, but for pictures.
+    assetsInlineLimit: 0,
+    modulePreload: { polyfill: false },
+    // In kB before compression. One script keeps an open page working during an upgrade.
+    chunkSizeWarningLimit: 600,
+  },
   server: { proxy },
   preview: { proxy, headers: { "content-security-policy": POLICY } },
   test: { include: ["src/**/*.test.ts"], environment: "node" },

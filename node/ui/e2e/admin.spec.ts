@@ -8,8 +8,9 @@ async function confirm(page: Page, command: string): Promise<void> {
   await dialog.getByRole("button", { name: "Confirm" }).click();
 }
 
-const ALL = ["Generate", "Gallery", "Jobs", "Cluster", "Settings"];
-const PAGES = { generate: ALL.slice(0, 3), view: ALL.slice(3), operate: ALL, admin: ALL };
+const ALL = ["Generate", "Gallery", "Jobs", "Cluster", "Backups", "Keys", "Settings"];
+const OPERATE = ALL.filter((name) => name !== "Keys");
+const PAGES = { generate: ALL.slice(0, 3), view: OPERATE.slice(3), operate: OPERATE, admin: ALL };
 
 // A refused request is a console error, which fails the test.
 for (const [role, names] of Object.entries(PAGES)) {
@@ -42,8 +43,10 @@ test("on a phone, the Cluster page's panels open on demand", async ({ page, sign
   await signIn(page, "admin", "#/cluster");
   await expect(page.locator("#queue")).toContainText("Succeeded");
   const folded = page.getByRole("button", { expanded: false });
-  await expect(folded).toHaveCount(9);
-  for (let left = 9; left > 0; left--) await folded.first().click();
+  await expect(page.locator("#trail")).toBeVisible();
+  await expect(page.getByText("Loading …")).toHaveCount(0);
+  expect(await folded.count()).toBeGreaterThanOrEqual(5);
+  while ((await folded.count()) > 0) await folded.first().click();
   await expect(page.locator('#regions [data-name="Members"]').first()).toHaveText(/^node \d$/);
   await expectNoSidewaysScroll(page);
   await expectAccessible(page);
@@ -54,7 +57,7 @@ test(
   smoke,
   async ({ page, api, signIn, tolerate }) => {
     tolerate(/status of 409/);
-    await signIn(page, "admin", "#/cluster");
+    await signIn(page, "admin", "#/keys");
     await page.getByRole("button", { name: "Create key" }).click();
     const dialog = page.getByRole("dialog");
     await dialog.getByLabel("Name").fill("admin");
@@ -87,7 +90,7 @@ test("revoking one's own key warns, and signs out", async ({ page, cluster, sign
   await signIn(
     page,
     (await cluster.cli("key", "create", "own", "--role", "admin")).trim(),
-    "#/cluster",
+    "#/keys",
   );
   await page.getByRole("button", { name: "Revoke: own" }).click();
   await expect(page.getByRole("dialog")).toContainText("You are signed in with this key");
@@ -97,7 +100,7 @@ test("revoking one's own key warns, and signs out", async ({ page, cluster, sign
 
 test("a backup is made on demand, and listed", smoke, async ({ page, context, api, signIn }) => {
   test.setTimeout(300_000);
-  await signIn(page, "admin", "#/cluster");
+  await signIn(page, "admin", "#/backups");
   await page.getByRole("button", { name: "Back up now" }).click();
   await page.getByLabel("Full backup").check();
   const before = await (await api("admin", "/api/v1/backups")).text();
@@ -130,7 +133,7 @@ test("faulty backups do not count as the newest, and errors are shown", async ({
     json.directory = { configured: true, error: "not mounted", backups: [] };
     await route.fulfill({ json });
   });
-  await signIn(page, "admin", "#/cluster");
+  await signIn(page, "admin", "#/backups");
   for (const text of [
     "backup is 3 d",
     "damaged: 2",
@@ -145,7 +148,7 @@ test("faulty backups do not count as the newest, and errors are shown", async ({
 test("the backups panel reports a bucket that is down", async ({ page, cluster, signIn }) => {
   test.setTimeout(300_000);
   await cluster.node("kill", "storage");
-  await signIn(page, "admin", "#/cluster");
+  await signIn(page, "admin", "#/backups");
   await expect(page.locator("#backups .callout.fail")).toContainText("Could not load", {
     timeout: 120_000,
   });
@@ -157,13 +160,16 @@ test("settings are grouped, searched and changed", async ({ page, cluster, signI
   await expect(page.getByRole("group", { name: "Worker health" })).toContainText(
     "health.failed_checks",
   );
+  await expect(page.locator("#config tbody tr").first()).toContainText(/retention.age_s.*7 days/);
   await page.getByLabel("Search settings").fill("no such thing");
   await expect(page.getByText("No setting matches.")).toBeVisible();
   await page.getByLabel("Search settings").fill("Regions FAILBACK_s");
   await expect(page.locator("#config h3")).toHaveText(["Regions"]);
   await page.getByRole("button", { name: "Change: regions.failback_s" }).click();
-  await page.getByRole("spinbutton").fill("77");
+  await expect(page.locator("#setting")).toHaveValue("5m");
+  await page.locator("#setting").fill("2h");
   await page.keyboard.press("Enter");
-  await expect(page.locator("#history li").first()).toContainText("→ 77");
+  await expect(page.locator("#history li").first()).toContainText("→ 7200");
+  await expect(page.locator("#config")).toContainText("2 hours");
   await cluster.cli("config", "undo");
 });

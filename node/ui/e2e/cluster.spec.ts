@@ -29,9 +29,10 @@ test("the queue panel lists served models", async ({ page }) => {
 });
 
 test("a cluster without backups or keys explains how to set them up", async ({ page }) => {
-  await open(page, "#/cluster");
+  await open(page, "#/backups");
   await expect(page.locator("#backups")).toContainText("[storage]");
   await expect(page.getByRole("button", { name: "Back up now" })).toBeHidden();
+  await open(page, "#/keys");
   await expect(page.locator("#keys")).toContainText("Callers without a key have the role admin");
 });
 

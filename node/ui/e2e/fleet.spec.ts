@@ -16,6 +16,7 @@ test("an admin limits a key, and sees the scaling signal", async ({
   const key = (await cluster.cli("key", "create", "trial", "--role", "generate")).trim();
   await signIn(page, "admin", "#/cluster");
   await expect(page.locator("#scaling")).toContainText("Slots needed");
+  await page.getByRole("link", { name: "Keys", exact: true }).click();
   await page.getByRole("button", { name: "Limits: trial" }).click();
   const dialog = page.getByRole("dialog");
   await dialog.getByLabel("Images per day").fill("1");
@@ -24,7 +25,7 @@ test("an admin limits a key, and sees the scaling signal", async ({
   );
   await expectAccessible(page);
   await dialog.getByRole("button", { name: "Confirm" }).click();
-  await expect(page.locator("#keys")).toContainText("1 images/day");
+  await expect(page.locator("#keys")).toContainText("1 image/day");
   expect((await api(key, "/api/v1/jobs", { ...SMALL, count: 2 })).status()).toBe(400);
 });
 
@@ -53,11 +54,15 @@ test("a worker is listed until its key is revoked", async ({ page, cluster, sign
     const row = page.locator("#workers tbody tr");
     await expect(row).toContainText(/no engine.*rented.*node \d/, { timeout: 60_000 });
     await expect(page.locator("#members")).not.toContainText("worker://");
+    await page.getByRole("link", { name: "Keys", exact: true }).click();
     await expect(page.locator("#keys")).toContainText("atelier worker token NAME");
     await expect(page.getByRole("button", { name: "Limits: rented" })).toBeHidden();
     await page.getByRole("button", { name: "Revoke: rented" }).click();
     await expect(page.getByRole("dialog")).toContainText("Its workers are removed");
     await page.getByRole("button", { name: "Confirm" }).click();
+    await expect(page.getByRole("dialog")).toBeHidden();
+    await page.getByRole("link", { name: "Cluster", exact: true }).click();
+    await expect(page.locator("#members")).toBeVisible();
     await expect(page.locator("#workers")).toBeHidden();
   } finally {
     worker.kill("SIGKILL");

@@ -21,11 +21,11 @@ for (const role of ROLES) {
     await marker.evaluate((cell) => scrollBy(0, cell.getBoundingClientRect().top + 10));
     const top = (await marker.boundingBox())?.y;
     // The page then sees the whole burst at once.
-    await page.route(/search=/, (route) => route.abort("internetdisconnected"));
+    await page.route(/words=/, (route) => route.abort("internetdisconnected"));
     await gallery.generateMany(45, 1);
     await expect(page.getByRole("alert")).toBeAttached();
     expect((await marker.boundingBox())?.y).toBeCloseTo(top ?? NaN, -0.5);
-    await page.unroute(/search=/);
+    await page.unroute(/words=/);
     await expect(marker).toHaveAttribute("aria-posinset", "58");
     expect((await marker.boundingBox())?.y).toBeCloseTo(top ?? NaN, -0.5);
     await cluster.cli("job", "purge", above.id, "--yes");

@@ -39,9 +39,9 @@ for (const role of ROLES) {
     await cluster.node("kill", "storage");
     try {
       await gallery.open(role);
-      await expect(page.getByRole("alert")).toContainText("starred images may be missing", slow);
+      await expect(page.getByRole("alert")).toContainText("kept images may be missing", slow);
       await expect(gallery.cells).toHaveText([/cat/, /fox/]);
-      await gallery.button("Starred").click();
+      await gallery.button("Kept").click();
       await expect(gallery.cells).toHaveText([/fox/], slow);
     } finally {
       await cluster.node("start", "storage");

@@ -75,7 +75,7 @@ test("an image that cannot be fetched is reported, also in the zip", async ({
 test("a large download has parts and progress, and can be cancelled", async ({ page, gallery }) => {
   await gallery.generate("cat", { count: 6 });
   // At a listed size of 100 MB, two images fill a part.
-  await page.route(/search=/, async (route: Route) => {
+  await page.route(/words=/, async (route: Route) => {
     const body = await (await route.fetch()).text();
     await route.fulfill({ body: body.replace(/"bytes":\d+/g, '"bytes":100000000') });
   });

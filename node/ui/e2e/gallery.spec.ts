@@ -15,19 +15,19 @@ for (const role of ROLES) {
       await gallery.open(role);
       await expect(cells).toHaveText(Array(3).fill(/Expires in 7 days/));
       await gallery.checkbox(1).check();
-      await gallery.bar.getByRole("button", { name: "Star" }).click();
+      await gallery.bar.getByRole("button", { name: "Keep" }).click();
       await expect(gallery.dialog).toContainText("1 image that you did not select");
-      await button("Star 2 images").click();
-      await expect(cells).toHaveText([/catExpires/, /foxStarred$/, /foxStarred$/]);
+      await button("Keep 2 images").click();
+      await expect(cells).toHaveText([/catExpires/, /foxKept$/, /foxKept$/]);
       await gallery.purgeKept(fox);
       await gallery.generate("owl");
-      await expect(cells).toHaveText([/owl/, /cat/, /foxStarred/, /foxStarred/]);
+      await expect(cells).toHaveText([/owl/, /cat/, /foxKept/, /foxKept/]);
       await expect(gallery.checkbox(2)).toBeChecked();
       await page.reload();
       await gallery.search(gallery.topic.toUpperCase());
-      await expect(cells).toHaveText([/owl/, /cat/, /foxStarred/, /foxStarred/]);
-      await button("Starred").click();
-      await expect(cells).toHaveText([/foxStarred/, /foxStarred/]);
+      await expect(cells).toHaveText([/owl/, /cat/, /foxKept/, /foxKept/]);
+      await button("Kept").click();
+      await expect(cells).toHaveText([/foxKept/, /foxKept/]);
       await gallery.expectThumbnails();
       await expectAccessible(page);
       await page.getByLabel("Search prompts").fill(`${gallery.topic} cat`);
@@ -47,7 +47,7 @@ for (const role of ROLES) {
       await gallery.checkbox(0).click();
       await gallery.checkbox(2).click({ modifiers: ["Shift"] });
       await page.keyboard.press("Delete");
-      await expect(dialog).toContainText("Starred images are not deleted.");
+      await expect(dialog).toContainText("Kept images are not deleted.");
       await expectAccessible(page);
       await button("Delete 1 image").click();
       await expect(cells).toHaveText([/fox/, /batch/, /batch/, /batch/]);
@@ -88,10 +88,10 @@ for (const role of ROLES) {
     const [lost] = await gallery.generateMany(2, 1);
     await gallery.open(role);
     await button("Select all").click();
-    await gallery.bar.getByRole("button", { name: "Star" }).click();
+    await gallery.bar.getByRole("button", { name: "Keep" }).click();
     await api(role, "/api/v1/jobs/delete", { ids: [lost?.id] });
-    await button("Star 2 images").click();
-    await expect(bar).toContainText("Starred 1 image. 1 image failed:");
+    await button("Keep 2 images").click();
+    await expect(bar).toContainText("Kept 1 image. 1 image failed:");
     await expect(gallery.cells).toHaveCount(1);
 
     const [kept] = await gallery.generateMany(2, 1);
@@ -100,9 +100,7 @@ for (const role of ROLES) {
     await button("Delete").click();
     await api(role, `/api/v1/jobs/${kept?.id}/keep`, {});
     await button("Delete 2 images").click();
-    await expect(gallery.dialog).toContainText(
-      /Deleted 1 image. 1 image failed:.*Starred images are/,
-    );
+    await expect(gallery.dialog).toContainText(/Deleted 1 image. 1 image failed:.*Kept images are/);
   });
 }
 

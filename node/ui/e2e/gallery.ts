@@ -69,7 +69,7 @@ function locators(page: Page) {
     button: (name: string) => page.getByRole("button", { name, exact: true }),
     checkbox: (position: number) => cells.nth(position).getByRole("checkbox"),
     search: async (text: string) => {
-      const listed = page.waitForResponse(/[?&]search=/);
+      const listed = page.waitForResponse(/[?&]words=/);
       await page.getByLabel("Search prompts").fill(text);
       await listed;
     },

@@ -81,6 +81,6 @@ test("a job has a thumbnail, and a duration without its wait", async ({ page, re
   await expect(row.locator("img")).toHaveJSProperty("naturalWidth", 64);
   await row.locator("img").click();
   const viewer = page.getByRole("dialog");
-  await viewer.getByRole("button", { name: "Star", exact: true }).click();
-  await expect(viewer.locator(".expiry")).toHaveText("Starred");
+  await viewer.getByRole("button", { name: "Keep", exact: true }).click();
+  await expect(viewer.locator(".expiry")).toHaveText("Kept");
 });

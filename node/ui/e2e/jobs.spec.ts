@@ -20,7 +20,7 @@ async function idOf(request: Promise<APIResponse>): Promise<string> {
 }
 
 async function confirm(page: Page, action: string, id: string): Promise<void> {
-  await page.getByRole("button", { name: `${action === "keep" ? "star" : action} job` }).click();
+  await page.getByRole("button", { name: `${action} job` }).click();
   const dialog = page.getByRole("dialog");
   await expect(dialog.locator("code")).toHaveText(`atelier job ${action} ${id}`);
   await dialog.getByRole("button", { name: "Confirm" }).click();
@@ -87,7 +87,7 @@ for (const role of ROLES) {
       await expect(page.getByRole("dialog")).toContainText("ink");
       await page.keyboard.press("Escape");
       await confirm(page, "keep", id);
-      await expect(page.locator(".summary")).toContainText("Archived", SLOW);
+      await expect(page.locator(".summary")).toContainText("Copied", SLOW);
       await page.setViewportSize({ width: 390, height: 844 });
       await expectNoSidewaysScroll(page);
     },

@@ -44,17 +44,17 @@ test(
   smoke,
   async ({ page }) => {
     const { cells, star, button } = await gallery(page, [{ prompt: "fox" }, { prompt: "cat" }]);
-    await expect(page.getByText("Starred images do not expire.")).toBeVisible();
+    await expect(page.getByText("Kept images do not expire.")).toBeVisible();
     await star(1).click();
-    await expect(cells).toHaveText([/catExpires in 7 days/, /foxStarred$/]);
+    await expect(cells).toHaveText([/catExpires in 7 days/, /foxKept$/]);
     await expect(star(1)).toHaveAttribute("aria-pressed", "true");
     await expectAccessible(page);
-    await button("Starred").click();
-    await expect(cells).toHaveText([/foxStarred$/]);
+    await button("Kept").click();
+    await expect(cells).toHaveText([/foxKept$/]);
 
     await cells.getByRole("button").first().click();
     const viewer = page.getByRole("dialog");
-    await viewer.getByRole("button", { name: "Star", exact: true }).click();
+    await viewer.getByRole("button", { name: "Keep", exact: true }).click();
     await expect(viewer.locator(".expiry")).toHaveText("Expires in 7 days");
     await page.keyboard.press("Escape");
     await expect(cells).toHaveCount(0);
@@ -62,7 +62,7 @@ test(
     await button("All").click();
     await cells.getByRole("button").first().focus();
     await page.keyboard.press("s");
-    await expect(cells).toHaveText([/catStarred$/, /foxExpires/]);
+    await expect(cells).toHaveText([/catKept$/, /foxExpires/]);
     await page.setViewportSize({ width: 390, height: 844 });
     await expectNoSidewaysScroll(page);
   },
@@ -73,18 +73,18 @@ test("a selection is starred, spared by Delete, and deleted without its stars", 
 }) => {
   const { cells, bar, button } = await gallery(page, [{ prompt: "fox", count: 2 }]);
   await cells.getByRole("checkbox").first().check();
-  await bar.getByRole("button", { name: "Star" }).click();
+  await bar.getByRole("button", { name: "Keep" }).click();
   await expect(page.getByRole("dialog")).toContainText("1 image that you did not select");
-  await button("Star 2 images").click();
-  await expect(cells).toHaveText([/Starred$/, /Starred$/]);
+  await button("Keep 2 images").click();
+  await expect(cells).toHaveText([/Kept$/, /Kept$/]);
   await button("Select all").click();
   await button("Delete").click();
-  await expect(page.getByRole("dialog")).toContainText("Starred images are not deleted.");
+  await expect(page.getByRole("dialog")).toContainText("Kept images are not deleted.");
   await page.keyboard.press("Escape");
 
-  await button("Remove star").click();
-  await button("Remove the star from 2 images").click();
-  await expect(bar).toContainText("Removed the star from 2 images.");
+  await button("Stop keeping").click();
+  await button("Stop keeping 2 images").click();
+  await expect(bar).toContainText("Stopped keeping 2 images.");
   await button("Delete").click();
   await button("Delete 2 images").click();
   await expect(cells).toHaveCount(0);
@@ -96,9 +96,9 @@ test("a star beyond the limit is refused with the remedy", async ({ page, reques
   await configure(request, { "stars.tenant_jobs_max": 1 });
   try {
     await star(0).click();
-    await expect(page.getByRole("alert")).toContainText(/tenant_jobs_max is 1; remove some stars/);
+    await expect(page.getByRole("alert")).toContainText(/tenant_jobs_max is 1; stop keeping some/);
     await page.keyboard.press("Escape");
-    await expect(cells).toHaveText([/catExpires/, /foxStarred/]);
+    await expect(cells).toHaveText([/catExpires/, /foxKept/]);
   } finally {
     await configure(request, { "stars.tenant_jobs_max": null });
   }
@@ -115,10 +115,10 @@ test("only a starred image outlasts the retention, and losing its star asks firs
   const { cells, star, button } = await gallery(page, requests);
   await configure(request, { "retention.age_s": 60 });
   try {
-    await expect(cells).toHaveText([/foxStarred/], { timeout: 150_000 });
+    await expect(cells).toHaveText([/foxKept/], { timeout: 150_000 });
     await star(0).click();
     await expect(page.getByRole("dialog")).toContainText("1 image will be deleted at once");
-    await button("Remove the star from 1 image").press("Space");
+    await button("Stop keeping 1 image").press("Space");
     await expect(cells).toHaveCount(0);
   } finally {
     await configure(request, { "retention.age_s": null });

@@ -93,8 +93,8 @@ for (const role of ROLES) {
       const card = await order(page, { prompt, steps: 2, count: 4, seed: "1" });
       await expect(state(card)).toHaveText(/^Done: 4 images/, SLOW);
       await recent(page, prompt, 1).click();
-      await button(current(page), "Star").click();
-      await expect(parameter(current(page), "Retention")).toHaveText("Starred", SLOW);
+      await button(current(page), "Keep").click();
+      await expect(parameter(current(page), "Retention")).toHaveText("Kept", SLOW);
       await recent(page, prompt, 2).click();
       await button(current(page), "Delete").click();
       await button(page, "Delete 1 image").click();

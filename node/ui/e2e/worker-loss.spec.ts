@@ -56,7 +56,8 @@ test("a worker is killed while it draws, and its job ends on another node", smok
     await page.request.delete(`${peers[0]}/api/v1/jobs/${await row.getAttribute("data-job")}`);
   }
   await watching.bringToFront();
-  await expect(watching.getByText(`node ${lost.node}, answers:`)).toBeVisible();
+  await expect(watching.getByText(`Node ${lost.node} is down`)).toBeVisible();
+  await expect(watching.getByText(`node ${lost.node}, answers:`)).toBeHidden();
   await page.bringToFront();
   await expect(state(lost.row)).toHaveText(/^Done/, { timeout: 240_000 });
   await expect(lost.row.getByText(new RegExp(`^Nodes: ${lost.node} → \\d`))).toBeVisible();

@@ -6,10 +6,11 @@ import { useLayoutEffect } from "preact/hooks";
 import { caller, may, type Permission } from "./access";
 import { servedBy } from "./api";
 import { ClusterPage } from "./cluster/cluster";
-import { SettingsPage } from "./cluster/settings-page";
+import { BackupsPage, KeysPage, SettingsPage } from "./cluster/pages";
 import { DrawPage } from "./draw/draw";
 import { rows, startJobs } from "./draw/jobs";
 import { isOver } from "./draw/tracked";
+import { galleryHref } from "./gallery/address";
 import { GalleryPage } from "./gallery/page";
 import { JobsPage } from "./jobs/page";
 import { ConnectionBanner } from "./parts/connection-banner";
@@ -19,7 +20,7 @@ import { Account, SignIn, wantsSignIn } from "./sign-in";
 import { language, t } from "./texts";
 
 interface Page {
-  title: "tabDraw" | "tabGallery" | "tabJobs" | "tabCluster" | "tabSettings";
+  title: "tabDraw" | "tabGallery" | "tabJobs" | "tabCluster" | "backupsTitle" | "tabKeys" | "tabSettings";
   needs: Permission;
   View: ComponentType;
   fullWidth?: boolean;
@@ -30,6 +31,8 @@ const PAGES: Record<Route, Page> = {
   gallery: { title: "tabGallery", needs: "generate", View: GalleryPage, fullWidth: true },
   jobs: { title: "tabJobs", needs: "generate", View: JobsPage },
   cluster: { title: "tabCluster", needs: "view", View: ClusterPage },
+  backups: { title: "backupsTitle", needs: "view", View: BackupsPage },
+  keys: { title: "tabKeys", needs: "admin", View: KeysPage },
   settings: { title: "tabSettings", needs: "view", View: SettingsPage },
 };
 
@@ -96,8 +99,9 @@ function skip(event: Event): void {
 }
 
 function Tab({ to }: { to: Route }) {
+  const href = to === "gallery" ? galleryHref() : to === "draw" ? "#/" : `#/${to}`;
   return (
-    <a href={to === "draw" ? "#/" : `#/${to}`} aria-current={page.value === to ? "page" : undefined}>
+    <a href={href} aria-current={page.value === to ? "page" : undefined}>
       {t.value[PAGES[to].title]}
     </a>
   );

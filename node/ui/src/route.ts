@@ -2,8 +2,11 @@
 
 import { computed, signal } from "@preact/signals";
 
-export const ROUTES = ["draw", "gallery", "jobs", "cluster", "settings"] as const;
+export const ROUTES = ["draw", "gallery", "jobs", "cluster", "backups", "keys", "settings"] as const;
 export type Route = (typeof ROUTES)[number];
+
+// Each page starts at its top, and the gallery keeps its place while an image is open.
+history.scrollRestoration = "manual";
 
 const hash = signal(location.hash);
 addEventListener("hashchange", () => {
@@ -19,6 +22,12 @@ export const routeQuery = computed(() => new URLSearchParams(hash.value.replace(
 
 /** Changes the URL without adding to the browser's history. */
 export function replaceRoute(href: string): void {
-  history.replaceState(null, "", href);
+  history.replaceState(history.state, "", href);
+  hash.value = location.hash;
+}
+
+/** Changes the URL, so that Back returns to the present one. */
+export function pushRoute(href: string, state: unknown = null): void {
+  history.pushState(state, "", href);
   hash.value = location.hash;
 }

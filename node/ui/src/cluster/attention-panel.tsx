@@ -1,7 +1,7 @@
 /** What needs a person, with what to do. Said aloud when it changes. */
 
 import { t } from "../texts";
-import { attention } from "./attention";
+import { attention, type Callout } from "./attention";
 import { findings } from "./state";
 
 export function AttentionPanel() {
@@ -16,24 +16,34 @@ export function AttentionPanel() {
         {callouts.length === 0 && !problem && (
           <p class={isKnown ? "callout ok" : "empty"}>{isKnown ? t.value.attentionNone : t.value.attentionChecking}</p>
         )}
-        {callouts.map(({ level, what, fix, originals }) => (
-          <div key={what} class={`callout ${level}`}>
-            <span class="visually-hidden">{level === "fail" ? t.value.levelFail : t.value.levelWarn}: </span>
-            <strong>{what}</strong>
-            {fix && <span>{marked(fix)}</span>}
-            {originals.length > 0 && (
-              <details>
-                <summary>{t.value.originalMessage}</summary>
-                {originals.map((text) => <p key={text} lang="en">{marked(text)}</p>)}
-              </details>
-            )}
-          </div>
-        ))}
+        {callouts.map((it) => <Card key={it.what} {...it} />)}
       </div>
       {problem && (
         <p class="hint">{problem.refusal === "missing" ? t.value.findingsMissing : t.value.findingsOutdated}</p>
       )}
     </section>
+  );
+}
+
+function Card({ level, what, fix, originals, consequences }: Callout) {
+  return (
+    <div class={`callout ${level}`}>
+      <span class="visually-hidden">{level === "fail" ? t.value.levelFail : t.value.levelWarn}: </span>
+      <strong>{what}</strong>
+      {fix && <span>{marked(fix)}</span>}
+      {originals.length > 0 && (
+        <details>
+          <summary>{t.value.originalMessage}</summary>
+          {originals.map((text) => <p key={text} lang="en">{marked(text)}</p>)}
+        </details>
+      )}
+      {consequences && (
+        <details>
+          <summary>{t.value.consequences(consequences.length)}</summary>
+          {consequences.map((it) => <Card key={it.what} {...it} />)}
+        </details>
+      )}
+    </div>
   );
 }
 

@@ -1,8 +1,9 @@
 import { expect, it } from "vitest";
 import { en } from "../texts/en";
+import { literals, NODE, source } from "../texts/peers-source";
 import { zh } from "../texts/zh";
 import type { Finding } from "../wire";
-import { attention } from "./attention";
+import { attention, CONSEQUENCES } from "./attention";
 
 const examined = (findings: readonly Partial<Finding>[]): Finding[] =>
   findings.map((changes) => ({
@@ -21,6 +22,24 @@ it("findings come with failures first, and what is well not at all", () => {
     "fail node 2, model: changed",
     "warn node 2, disk: 4 GiB free",
   ]);
+});
+
+it("a dead node is one failure, with its consequences folded below it", () => {
+  const coded = (code: string) => [{ code, args: {} }];
+  const findings = examined([
+    { cluster_wide: true, check: "quorum", level: "warn", found: "2 of 3", fix_details: coded("fix_voters_down") },
+    { node: 1, check: "answers", level: "fail", found: "refused", check_details: coded("check_responds") },
+    { node: 1, check: "worker", level: "warn", found: "out of rotation" },
+    { node: 3, check: "disk", level: "warn", found: "4 GiB free" },
+  ]);
+  expect(told(findings)).toEqual(["fail Node 1 is down", "warn node 3, disk: 4 GiB free"]);
+  expect(attention(findings, en)[0]?.consequences).toHaveLength(3);
+  expect(told(findings.filter(({ check }) => check !== "answers"))).toHaveLength(3);
+});
+
+it("the consequences are those of doctor", () => {
+  const doctor = source(`${NODE}/../client/src/cli/doctor/summary.rs`);
+  expect(CONSEQUENCES).toEqual(literals(doctor.match(/const CONSEQUENCES.*?= \[(.*?)\]/s)?.[1] ?? ""));
 });
 
 it("each finding names the peer that found it", () => {

@@ -9,12 +9,38 @@ export interface Callout {
   fix: string;
   /** Quoted errors that exist only in English. */
   originals: string[];
+  /** What follows from it. */
+  consequences?: Callout[];
 }
 
-/** Returns the failures, then the warnings. */
+/** A finding with one of these codes is explained by nodes that are down, as in `atelier doctor`. */
+export const CONSEQUENCES = [
+  "fix_voters_down", "fix_start_voters", "fix_see_quorum", "fix_quorum", "fix_restore_primary",
+  "fix_copies_unresponsive", "backup_on_no_reachable_node",
+];
+
+/** Returns the nodes that are down with their consequences, the other failures, and then the warnings. */
 export function attention(findings: Finding[], t: Texts): Callout[] {
-  const callouts = findings.filter(({ level }) => level !== "ok").map((it) => callout(it, t));
-  return ["fail", "warn"].flatMap((level) => callouts.filter((it) => it.level === level));
+  const problems = ["fail", "warn"].flatMap((level) => findings.filter((it) => it.level === level));
+  const down = [...new Set(problems.filter(isDown).map(({ node }) => node))];
+  if (down.length === 0) return problems.map((it) => callout(it, t));
+
+  // A lost quorum stops everything, so it is not folded away.
+  const isCaused = (it: Finding) =>
+    (!it.cluster_wide && down.includes(it.node)) ||
+    (has(it, CONSEQUENCES) && !(it.level === "fail" && has(it, ["check_quorum"])));
+  const consequences = problems.filter(isCaused).map((it) => callout(it, t));
+  const first: Callout = { level: "fail", what: t.nodesDown(down), fix: t.nodesDownFix, originals: [], consequences };
+  return [first, ...problems.filter((it) => !isCaused(it)).map((it) => callout(it, t))];
+}
+
+function isDown(finding: Finding): boolean {
+  const isOfResponse = !finding.cluster_wide && has(finding, ["check_responds"]);
+  return finding.level === "fail" && isOfResponse && !has(finding, ["other_node_responds"]);
+}
+
+function has({ check_details, found_details, fix_details }: Finding, codes: string[]): boolean {
+  return [...check_details, ...found_details, ...fix_details].some(({ code }) => codes.includes(code));
 }
 
 function callout(finding: Finding, t: Texts): Callout {

@@ -33,7 +33,7 @@ export function BackupsPanel() {
     </button>
   );
   return (
-    <Panel id="backups" title={t.value.backupsTitle} source={backups} aside={aside} folds>
+    <Panel id="backups" title={t.value.backupsTitle} source={backups} aside={aside}>
       {({ node, storage, directory }) => (
         <>
           {!storage.configured && !directory.configured && <Setup node={node} />}

@@ -4,10 +4,8 @@ import { may } from "../access";
 import { PoolsPanel } from "../pools/panel";
 import { t } from "../texts";
 import { AttentionPanel } from "./attention-panel";
-import { BackupsPanel } from "./backups-panel";
 import { Confirmation } from "./confirm";
 import { EventsPanel } from "./events-panel";
-import { KeysPanel } from "./keys-panel";
 import { MembersPanel } from "./members-panel";
 import { ModelsPanel } from "./models-panel";
 import { PlotsPanel } from "./plots-panel";
@@ -15,7 +13,7 @@ import { QueuePanel } from "./queue-panel";
 import { RegionsPanel } from "./regions-panel";
 import { ScalingPanel } from "./scaling-panel";
 import {
-  backups, cluster, config, ended, events, findings, inventory, keys, models, queue, regions, running,
+  cluster, config, ended, events, findings, inventory, models, queue, regions, running,
   scaling, trail, useSources,
 } from "./state";
 import { Summary } from "./summary";
@@ -25,9 +23,8 @@ import { WorkersPanel } from "./workers-panel";
 
 export function ClusterPage() {
   useSources([
-    cluster, models, regions, queue, scaling, events, trail, findings, backups, inventory,
-    may("generate") && running, may("generate") && ended, may("admin") && keys,
-    may("admin") && config,
+    cluster, models, regions, queue, scaling, events, trail, findings, inventory,
+    may("generate") && running, may("generate") && ended, may("admin") && config,
   ]);
   return (
     <div class="cluster">
@@ -46,10 +43,6 @@ export function ClusterPage() {
       <div class="halves">
         <ScalingPanel />
         <UsagePanel />
-      </div>
-      <div class="halves">
-        <BackupsPanel />
-        {may("admin") && <KeysPanel />}
       </div>
       <EventsPanel />
       <TrailPanel />

@@ -9,7 +9,14 @@ import type { Config, ConfigVersion, ListSetting, Setting, SettingChange, Settin
 import { askSetting, askUndo, word } from "./acts";
 import { ListRow } from "./list-setting";
 import { Panel, Table } from "./panel";
+import { inWords } from "./setting-value";
 import { config, history } from "./state";
+
+/** The settings that most operators change, in the order in which they are shown. */
+const COMMON = [
+  "retention.age_s", "retention.jobs", "queue.paused", "queue.jobs_max", "queue.tenant_jobs_max", "jobs.deadline_s",
+  "jobs.attempts_max",
+];
 
 export function ConfigPanel() {
   const [onlyChanged, setOnlyChanged] = useState(false);
@@ -30,7 +37,8 @@ export function ConfigPanel() {
     <Panel id="config" title={t.value.configTitle} source={config} aside={aside}>
       {(told) => {
         // An older node sends no lists.
-        const all = [...told.settings, ...(told.lists ?? [])];
+        const common = COMMON.flatMap((key) => told.settings.filter((one) => one.key === key));
+        const all = [...new Set([...common, ...told.settings, ...(told.lists ?? [])])];
         const shown = all.filter((one) => matches(one, search) && (!onlyChanged || isChanged(one)));
         if (shown.length === 0) return <p class="empty">{search ? t.value.noSettingFound : t.value.allDefault}</p>;
         return [...new Set(shown.map(groupOf))].map((group) => (
@@ -53,12 +61,16 @@ function isChanged(setting: Setting | ListSetting): boolean {
   return "items" in setting ? setting.items.length > 0 : setting.value !== setting.default;
 }
 
-function groupOf({ key }: Setting | ListSetting): string {
+function groupOf(setting: Setting | ListSetting): string {
+  return COMMON.includes(setting.key) ? t.value.settingsCommon : topicOf(setting);
+}
+
+function topicOf({ key }: Setting | ListSetting): string {
   return t.value.settingGroup(key.split(".")[0] ?? key);
 }
 
 function matches(setting: Setting | ListSetting, search: string): boolean {
-  const text = [setting.key, groupOf(setting), t.value.settingAbout(setting.key) ?? setting.about].join(" ").toLowerCase();
+  const text = [setting.key, topicOf(setting), t.value.settingAbout(setting.key) ?? setting.about].join(" ").toLowerCase();
   return search.toLowerCase().split(/\s+/).every((part) => text.includes(part));
 }
 
@@ -83,11 +95,11 @@ function Row({ told, setting }: { told: Config; setting: Setting }) {
         <p class="hint">{t.value.settingAbout(setting.key) ?? setting.about}</p>
       </th>
       <td>
-        {shown(setting.value)} {t.value.unit(setting.unit)}
+        {shown(setting.value, setting)}
         {!isDefault && <span class="tag warn">{t.value.isChanged}</span>}
-        {!isDefault && <p class="hint">{t.value.defaultValue}: {shown(setting.default)}</p>}
+        {!isDefault && <p class="hint">{t.value.defaultValue}: {shown(setting.default, setting)}</p>}
       </td>
-      <td class="hint spare">{isFlag ? t.value.none : `${shown(setting.least)} … ${shown(setting.most)}`}</td>
+      <td class="hint spare">{isFlag ? t.value.none : `${shown(setting.least, setting)} … ${shown(setting.most, setting)}`}</td>
       <td class="acts">
         {may("admin") && (
           <button type="button" class="quiet" aria-label={`${t.value.change}: ${setting.key}`}
@@ -100,8 +112,9 @@ function Row({ told, setting }: { told: Config; setting: Setting }) {
   );
 }
 
-function shown(value: SettingValue): string {
-  return typeof value === "number" ? count(value, locale.value) : value ? t.value.on : t.value.off;
+function shown(value: SettingValue, { unit }: Setting): string {
+  if (typeof value !== "number") return value ? t.value.on : t.value.off;
+  return inWords(value, unit, locale.value) ?? `${count(value, locale.value)} ${t.value.unit(unit, value)}`;
 }
 
 export function HistoryPanel() {

@@ -10,6 +10,7 @@ import { Problem } from "../parts/problem";
 import { locale, t, whyOf } from "../texts";
 import type { Setting, SettingValue } from "../wire";
 import { asked, type Act } from "./acts";
+import { abbreviated, isDuration, parseDuration } from "./setting-value";
 import { refreshAll } from "./state";
 
 export function Confirmation() {
@@ -95,6 +96,27 @@ interface SettingProps {
   choose: (value: SettingValue | null) => void;
 }
 
+function DurationInput({ setting, chosen, choose }: SettingProps) {
+  const { unit, least, most } = setting;
+  const [typed, setTyped] = useState<string | null>(null);
+  const [from, to] = [abbreviated(least, unit), abbreviated(most, unit)];
+  const hint = t.value.settingRange(from, to, "").trim() + t.value.comma + t.value.settingDurationHint;
+  const text = (chosen === null ? null : typed) ?? abbreviated(Number(chosen ?? setting.default), unit);
+  const value = parseDuration(text, unit);
+  const isValid = value !== null && value >= least && value <= most;
+  const type = (input: HTMLInputElement) => {
+    setTyped(input.value);
+    choose(parseDuration(input.value, unit) ?? Number(chosen ?? setting.default));
+  };
+  return (
+    <>
+      <input id="setting" ref={(input) => input?.setCustomValidity(isValid ? "" : hint)} value={text}
+        autocomplete="off" onInput={(event) => type(event.currentTarget)} />
+      <span class="hint">{hint}</span>
+    </>
+  );
+}
+
 function SettingField({ setting, chosen, choose }: SettingProps) {
   const language = locale.value;
   const shown = chosen ?? setting.default;
@@ -108,6 +130,8 @@ function SettingField({ setting, chosen, choose }: SettingProps) {
             <option value="true">{t.value.on}</option>
             <option value="false">{t.value.off}</option>
           </select>
+        ) : isDuration(setting.unit) ? (
+          <DurationInput setting={setting} chosen={chosen} choose={choose} />
         ) : (
           <>
             <input id="setting" type="number" required min={setting.least} max={setting.most} step={1}
@@ -121,7 +145,7 @@ function SettingField({ setting, chosen, choose }: SettingProps) {
       <label class="check">
         <input type="checkbox" checked={chosen === null}
           onChange={(event) => choose(event.currentTarget.checked ? null : setting.default)} />
-        {t.value.toDefault} ({String(setting.default)})
+        {t.value.toDefault} ({isDuration(setting.unit) ? abbreviated(Number(setting.default), setting.unit) : String(setting.default)})
       </label>
     </>
   );

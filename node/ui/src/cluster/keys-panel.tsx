@@ -29,7 +29,7 @@ export function KeysPanel() {
     </button>
   );
   return (
-    <Panel id="keys" title={texts.keysTitle} source={keys} aside={aside} folds>
+    <Panel id="keys" title={texts.keysTitle} source={keys} aside={aside}>
       {({ keys, anonymous }) => (
         <>
           {createdKeys.value.map((key) => (

@@ -11,6 +11,7 @@ const NODES_NAMED_MAX = 8;
 
 export function RegionsPanel() {
   const current = regions.seen.value.data;
+  if (current?.regions.length === 0 && !current.last_drill) return null;
   const percent = current?.standby_capacity_percent ?? null;
   const aside = current && current.regions.length > 0 && (
     <span class="hint">
@@ -30,13 +31,7 @@ function Content({ current }: { current: Regions }) {
   const last = current.last_switch;
   return (
     <>
-      {current.regions.length > 0 ? (
-        <RegionTable current={current} />
-      ) : (
-        <p class="hint">
-          {texts.regionsNone} <code class="code">atelier member label ID region=NAME</code>
-        </p>
-      )}
+      {current.regions.length > 0 && <RegionTable current={current} />}
       {last && <p class="hint">{texts.lastSwitch(when(last.at_ms), last.from, last.cause)}</p>}
       <LastDrill current={current} />
     </>

@@ -27,6 +27,7 @@ export function UsagePanel() {
     [days, apiKey.value],
   );
   useEffect(() => whileVisible(() => source.tick(), REFRESH_MS), [source]);
+  if (days === 30 && source.seen.value.data?.rows.length === 0) return null;
   const period = (
     <select
       aria-label={t.value.usagePeriod}

@@ -26,6 +26,12 @@ const submission: Submission = {
   problem: null,
 };
 
+it("a rejected submission stays behind a later job", () => {
+  const before = groupBatches([track("1", null, "a")], [submission]);
+  const after = groupBatches([track("1", null, "a"), track("2", null, "b")], [submission], before);
+  expect(after.map(({ key }) => key)).toEqual(["b", "k", "a"]);
+});
+
 it("groups interleaved jobs, newest batch first", () => {
   const jobs = [track("1", null, "a"), track("2", null, "b"), track("3", null, "a")];
   const batches = groupBatches(jobs, [submission]);

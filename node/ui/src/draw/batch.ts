@@ -14,8 +14,15 @@ export interface Batch {
   submission?: Submission;
 }
 
-/** Groups jobs and submissions, both oldest first, into batches, newest first. */
-export function groupBatches(jobs: Iterable<Tracked>, submissions: Submission[]): Batch[] {
+/**
+ * Groups jobs and submissions, both oldest first, into batches, newest first. Those of an `earlier`
+ * grouping keep their order, so a rejected submission stays behind the jobs that follow it.
+ */
+export function groupBatches(
+  jobs: Iterable<Tracked>,
+  submissions: Submission[],
+  earlier: Batch[] = [],
+): Batch[] {
   const batches = new Map<string, Batch>();
   const batchOf = (key: string) => {
     const batch = batches.get(key) ?? { key, jobs: [] };
@@ -24,7 +31,9 @@ export function groupBatches(jobs: Iterable<Tracked>, submissions: Submission[])
   };
   for (const job of jobs) batchOf(job.batch).jobs.push(job);
   for (const submission of submissions) batchOf(submission.key).submission = submission;
-  return [...batches.values()].reverse();
+  const ages = new Map(earlier.map(({ key }, age) => [key, age]));
+  const ageOf = ({ key }: Batch) => ages.get(key) ?? -1;
+  return [...batches.values()].reverse().sort((a, b) => ageOf(a) - ageOf(b));
 }
 
 export function isActive({ jobs, submission }: Batch): boolean {

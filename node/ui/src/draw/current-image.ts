@@ -4,12 +4,15 @@ import { computed, effect, signal } from "@preact/signals";
 import { tilesOf } from "../gallery/tiles";
 import { shownGrid, shownKey } from "../grid/store";
 import { sameImage } from "../viewer/navigation";
-import { groupBatches, isActive, leadingJob, succeededJobs } from "./batch";
+import { type Batch, groupBatches, isActive, leadingJob, succeededJobs } from "./batch";
 import { type Tile, tiles } from "./gallery-state";
 import { deletedJobs, tracked } from "./jobs";
 import { submissions } from "./submission";
 
-export const batches = computed(() => groupBatches(tracked.value.values(), submissions.value));
+export const batches = signal<Batch[]>([]);
+effect(() => {
+  batches.value = groupBatches(tracked.value.values(), submissions.value, batches.peek());
+});
 
 /** The oldest running batch, or else the oldest that waits. */
 export const activeBatch = computed(() => {

@@ -20,6 +20,9 @@ export const filledBy = signal("");
 export const reuseWarnings = signal<string[]>([]);
 /** Counts fillings, so that the prompt is focused after each. */
 export const fillings = signal(0);
+export const isPainting = signal(false);
+/** Set to have the form submit itself once it is shown. */
+export const isSubmitWanted = signal(false);
 export const openDialog = signal<"history" | "presets" | "grid" | "toy" | null>(null);
 
 export function change(changes: Partial<Form>): void {

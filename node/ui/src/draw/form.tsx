@@ -9,7 +9,7 @@ import { Icon } from "../parts/icon";
 import { isUpscaleOnly } from "./advanced";
 import { AdvancedSections } from "./advanced-sections";
 import { Field, NumberField } from "./fields";
-import { change, filledBy, fillings, form, openDialog, reuseWarnings, seedByChance } from "./form-state";
+import { change, filledBy, fillings, form, isSubmitWanted, openDialog, reuseWarnings, seedByChance } from "./form-state";
 import { showNewResults } from "./current-image";
 import { BASE_GUIDANCE, cfgScale } from "./guidance";
 import { rememberPrompt } from "./history";
@@ -19,6 +19,7 @@ import type { Faults } from "./order";
 import { PromptBox } from "./prompt-box";
 import { controlImageInUse, imagesSettled, readForm } from "./read-form";
 import { offer, readPng } from "./received";
+import { useShortcuts } from "./shortcuts";
 import { SideFields, SizeSelect } from "./size-fields";
 import { SourceField } from "./source-field";
 import { source } from "./source";
@@ -47,6 +48,12 @@ export function OrderForm() {
     showNewResults();
     await generate(read.order, source.value, controlImageInUse());
   };
+  useEffect(() => {
+    if (!isSubmitWanted.value) return;
+    isSubmitWanted.value = false;
+    void submit();
+  }, [isSubmitWanted.value]);
+  useShortcuts(submit);
 
   return (
     <form
@@ -97,7 +104,7 @@ function Foot() {
   return (
     <div class="order-foot">
       <div class="buttons">
-        <button type="submit" class="main" title={t.value.promptHint}>{t.value.draw}</button>
+        <button type="submit" class="main" title="Ctrl+Enter" aria-keyshortcuts="Control+Enter">{t.value.draw}</button>
         <button type="button" onClick={() => (openDialog.value = "grid")}>{t.value.gridOpen}</button>
         <PngButton />
       </div>

@@ -18,7 +18,7 @@ import {
   succeededJobs,
 } from "./batch";
 import { control, reuseControlImage } from "./control-image";
-import { batches, currentGrid, refreshed } from "./current-image";
+import { activeBatch, batches, currentGrid, refreshed } from "./current-image";
 import { form } from "./form-state";
 import { cancelling, cancelProblem, dismiss, lineStands } from "./jobs";
 import { formOf } from "./order";
@@ -117,7 +117,12 @@ function CardButton({ batch }: { batch: Batch }) {
   }
   const isCancelling = batch.jobs.some(({ id }) => cancelling.value.has(id));
   return (
-    <button type="button" disabled={isCancelling} onClick={() => void cancelBatch(batch.key)}>
+    <button
+      type="button"
+      title={activeBatch.value?.key === batch.key ? "Ctrl+Alt+Enter" : undefined}
+      disabled={isCancelling}
+      onClick={() => void cancelBatch(batch.key)}
+    >
       {isCancelling ? t.value.cancelling : t.value.cancel}
     </button>
   );

@@ -51,11 +51,8 @@ export function PromptBox({ fault }: { fault: string | undefined }) {
   );
 }
 
-function handleShortcut(event: KeyboardEvent & { currentTarget: HTMLTextAreaElement }): void {
-  if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) {
-    event.preventDefault();
-    event.currentTarget.form?.requestSubmit();
-  } else if (event.altKey && (event.key === "ArrowUp" || event.key === "ArrowDown")) {
+function handleShortcut(event: KeyboardEvent): void {
+  if (event.altKey && (event.key === "ArrowUp" || event.key === "ArrowDown")) {
     event.preventDefault();
     change({ prompt: stepThroughHistory(form.value.prompt, event.key === "ArrowUp" ? 1 : -1) });
   }

@@ -1,12 +1,12 @@
 /** The picture to begin from: chosen, dropped or pasted, its strength and its mask. */
 
-import { useRef, useState } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
 import { bytes } from "../format";
 import { BlobPicture } from "../parts/blob-picture";
 import { Icon } from "../parts/icon";
 import { t } from "../texts";
 import { isUpscaleOnly } from "./advanced";
-import { endOutpainting, form } from "./form-state";
+import { endOutpainting, form, isPainting } from "./form-state";
 import { ImageInput } from "./image-input";
 import { percentOf } from "./mask";
 import { MaskDialog } from "./mask-dialog";
@@ -20,7 +20,8 @@ import { SourceOptions } from "./source-sections";
 export function SourceField({ faults }: { faults: Faults }) {
   const input = useRef<HTMLInputElement>(null);
   const choose = useRef<HTMLButtonElement>(null);
-  const [paints, setPaints] = useState(false);
+  const setPaints = (is: boolean) => void (isPainting.value = is);
+  useEffect(() => () => setPaints(false), []);
   const chosen = source.value;
   const remove = () => {
     removeSource();
@@ -50,7 +51,7 @@ export function SourceField({ faults }: { faults: Faults }) {
       </div>
       <span class="fault" id="source-fault" role={problem ? "alert" : undefined}>{problem}</span>
       {chosen && !isUpscaleOnly(form.value, true) && <SourceOptions source={chosen} faults={faults} />}
-      {chosen && paints && <MaskDialog source={chosen} onClose={() => setPaints(false)} />}
+      {chosen && isPainting.value && <MaskDialog source={chosen} onClose={() => setPaints(false)} />}
     </div>
   );
 }

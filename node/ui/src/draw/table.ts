@@ -44,9 +44,10 @@ export function parameter(name: BasicName | OptionName): Parameter {
   return options[name] ?? parameters[name] ?? { ...built.parameters, ...built.options }[name];
 }
 
-/** Lists the options, in the order of the table. */
+/** Lists the options, in the order of the table. The form's masks are always white on black. */
 export function optionNames(): OptionName[] {
-  return Object.keys({ ...built.options, ...table.value.options }) as OptionName[];
+  const names = Object.keys({ ...built.options, ...table.value.options }) as OptionName[];
+  return names.filter((name) => name !== "mask_channel");
 }
 
 /**

@@ -8,6 +8,7 @@ import { FileLabel } from "../pools/file-label";
 import { captionOf, isConvertible } from "../pools/files";
 import { t } from "../texts";
 import { Expiry } from "./expiry";
+import { placeOf } from "./rows";
 import { StarButton } from "./star";
 import { selected, selectedKeys, selectRange, toggle } from "./state";
 import { THUMBNAIL_SIDE, tileKey } from "./tiles";
@@ -62,10 +63,11 @@ export function Cell({ tile, position, total, layout, isActive, isSelected, onFo
   );
 }
 
-function placement(position: number, { columns, rowHeight }: Layout) {
+function placement(position: number, { columns, rowHeight, rows }: Layout) {
+  const { top, column } = placeOf(rows, position);
   return {
-    top: `${Math.floor(position / columns) * rowHeight}px`,
-    left: `${((position % columns) * 100) / columns}%`,
+    top: `${top}px`,
+    left: `${(column * 100) / columns}%`,
     width: `${100 / columns}%`,
     height: `${rowHeight}px`,
   };

@@ -24,7 +24,7 @@ it("a failed request does not stop the next, and every job is accounted for", as
   expect(result.summary).toBe("Deleted 1 image. 1 image had already left the cluster.");
   expect(result.failures.map(({ reason }) => reason)).toEqual([
     ...Array(1_000).fill("no leader"),
-    "Starred images are not deleted.",
+    "Kept images are not deleted.",
   ]);
 });
 

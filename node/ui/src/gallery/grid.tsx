@@ -4,9 +4,10 @@ import type { RefObject } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Tile } from "../draw/gallery-state";
 import { opened } from "../draw/picture";
-import { t } from "../texts";
+import { locale, t } from "../texts";
 import { Cell } from "./cell";
 import type { Library } from "./library";
+import { below, HEADING_HEIGHT } from "./rows";
 import { hasStorage, selectedKeys, selectRange, toggle } from "./state";
 import { tileKey } from "./tiles";
 import { type Layout, relocate, useGridWindow } from "./window";
@@ -32,17 +33,26 @@ export function Grid({ library }: { library: Library }) {
       const place = { position, layout, total: library.hasMore.value ? -1 : tiles.length };
       return <Cell key={key} tile={tile} onFocus={setActive} {...state} {...place} />;
     });
-  const style = { height: `${Math.ceil(tiles.length / layout.columns) * layout.rowHeight}px` };
+  const days = layout.rows.all.filter((row) => row.start >= start && row.start < end);
   return (
-    <ul
-      ref={grid}
-      class="gallery-grid"
-      aria-label={t.value.galleryImages}
-      style={style}
-      onKeyDown={onKeyDown}
-    >
-      {cells}
-    </ul>
+    <div class="gallery-days">
+      {days.map(({ dayMs, top }) =>
+        dayMs === undefined ? null : (
+          <h2 key={dayMs} style={{ top: `${top - HEADING_HEIGHT}px` }}>
+            {new Date(dayMs).toLocaleDateString(locale.value, { dateStyle: "full" })}
+          </h2>
+        ),
+      )}
+      <ul
+        ref={grid}
+        class="gallery-grid"
+        aria-label={t.value.galleryImages}
+        style={{ height: `${layout.rows.height}px` }}
+        onKeyDown={onKeyDown}
+      >
+        {cells}
+      </ul>
+    </div>
   );
 }
 
@@ -77,7 +87,12 @@ function useActiveCell(grid: RefObject<HTMLElement | null>, tiles: Tile[], layou
   const active = Math.max(0, cell.position);
   const onKeyDown = (event: KeyboardEvent) => {
     if (!(event.target instanceof Element) || event.target.closest("dialog")) return;
-    if (event.key.toLowerCase() === "s" && !event.ctrlKey && !event.metaKey && !event.altKey) {
+    if (
+      ["k", "s"].includes(event.key.toLowerCase()) &&
+      !event.ctrlKey &&
+      !event.metaKey &&
+      !event.altKey
+    ) {
       event.target.closest("li")?.querySelector<HTMLElement>('button[name="star"]')?.click();
     } else handleKey(event, tiles, active, layout, moveTo);
   };
@@ -88,29 +103,30 @@ function handleKey(
   event: KeyboardEvent,
   tiles: Tile[],
   active: number,
-  { columns, screenRows }: Layout,
+  { rows, screenRows }: Layout,
   moveTo: (position: number) => void,
 ): void {
-  const page = columns * Math.max(1, screenRows - 1);
+  const page = Math.max(1, screenRows - 1);
+  const down = (count: number) => below(rows, active, count) - active;
   const step = {
     " ": 0,
     ArrowLeft: -1,
     ArrowRight: 1,
-    ArrowUp: -columns,
-    ArrowDown: columns,
-    PageUp: -page,
-    PageDown: page,
+    ArrowUp: down(-1),
+    ArrowDown: down(1),
+    PageUp: down(-page),
+    PageDown: down(page),
     Home: -Infinity,
     End: Infinity,
   }[event.key];
   if (step === undefined || event.altKey || event.metaKey) return;
   // A checkbox handles the space bar itself.
-  if (step === 0 && event.target instanceof HTMLInputElement) return;
+  if (event.key === " " && event.target instanceof HTMLInputElement) return;
   const position = Math.min(Math.max(active + step, 0), tiles.length - 1);
   const tile = tiles[position];
   if (!tile) return;
   event.preventDefault();
   if (event.shiftKey) selectRange(tile, tiles[active]);
-  else if (step === 0) toggle(tile);
+  else if (event.key === " ") toggle(tile);
   moveTo(position);
 }

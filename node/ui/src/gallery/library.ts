@@ -9,6 +9,7 @@ import type { Job } from "../wire";
 import { type Entry, Feed } from "./feed";
 import { listKept, listSucceeded } from "./requests";
 import { isKept, newestFirst, tilesOf } from "./tiles";
+import { hasWords, wordsOf } from "./words";
 
 export type View = "all" | "kept";
 
@@ -126,14 +127,13 @@ export class Library {
     // Older kept jobs wait for the pages between, so that the list has no gap.
     const isPartial = this.view === "all" && this.live.next.value && !this.live.error.value;
     const oldestMs = isPartial ? (live.at(-1)?.job.finished_ms ?? 0) : 0;
-    const search = this.search.toLowerCase();
+    const words = wordsOf(this.search);
     // During a rolling upgrade, a node may ignore the search.
-    const found = live.filter(({ job }) => captionOf(job).toLowerCase().includes(search));
+    const found = live.filter(({ job }) => hasWords(captionOf(job), words));
     const latest = new Map(found.map((entry) => [entry.job.id, entry]));
     for (const entry of [...this.purged.value, ...this.kept.entries.value]) {
       const { id, finished_ms } = entry.job;
-      const isListed =
-        finished_ms >= oldestMs && captionOf(entry.job).toLowerCase().includes(search);
+      const isListed = finished_ms >= oldestMs && hasWords(captionOf(entry.job), words);
       if (isListed && entry.readAt >= (latest.get(id)?.readAt ?? 0)) latest.set(id, entry);
     }
     const shown = [...latest.values()].filter(({ job }) => this.view === "all" || isKept(job));

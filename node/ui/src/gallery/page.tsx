@@ -1,14 +1,15 @@
 /** The Gallery page: views, search, retention, the grid and the actions. */
 
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { Problem } from "../parts/problem";
 import { whileVisible } from "../parts/visible";
 import { t, whyOf } from "../texts";
 import { ViewerDialog } from "../viewer/dialog";
 import { Actions } from "./actions";
+import { followAddress, showFilter } from "./address";
 import { Retention } from "./expiry";
 import { Grid } from "./grid";
-import { canStar, library, setFilter } from "./state";
+import { canStar, library } from "./state";
 import "./gallery.css";
 
 const POLL_MS = 3_000;
@@ -18,6 +19,7 @@ const DAMAGED_IDS_SHOWN = 5;
 export function GalleryPage() {
   const current = library.value;
   const tiles = current.tiles.value;
+  useLayoutEffect(followAddress, []);
   useEffect(() => whileVisible(() => void current.poll(), POLL_MS), [current]);
   return (
     <div class="gallery">
@@ -53,13 +55,13 @@ function Views() {
   const { view, search } = library.value;
   return (
     <div class="joined">
-      <button type="button" aria-pressed={view === "all"} onClick={() => setFilter("all", search)}>
+      <button type="button" aria-pressed={view === "all"} onClick={() => showFilter("all", search)}>
         {t.value.galleryAll}
       </button>
       <button
         type="button"
         aria-pressed={view === "kept"}
-        onClick={() => setFilter("kept", search)}
+        onClick={() => showFilter("kept", search)}
       >
         {t.value.starred}
       </button>
@@ -68,9 +70,11 @@ function Views() {
 }
 
 function Search() {
-  const [text, setText] = useState(library.peek().search);
+  const { search } = library.value;
+  const [text, setText] = useState(search);
+  useLayoutEffect(() => setText((typed) => (typed.trim() === search ? typed : search)), [search]);
   useEffect(() => {
-    const timer = setTimeout(() => setFilter(library.value.view, text.trim()), SEARCH_DELAY_MS);
+    const timer = setTimeout(() => showFilter(library.value.view, text.trim()), SEARCH_DELAY_MS);
     return () => clearTimeout(timer);
   }, [text]);
   return (

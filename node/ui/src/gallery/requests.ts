@@ -2,7 +2,10 @@
 
 import { ApiError, call, send } from "../api";
 import type { Job, Schemas } from "../wire";
+import { wordsOf } from "./words";
 
+/** The API's limit. The library looks for any further words itself. */
+const WORDS_MAX = 32;
 /** Longer than the node's own timeout for the bucket, so that its error arrives. */
 const KEPT_TIMEOUT_MS = 40_000;
 
@@ -23,7 +26,7 @@ export async function listSucceeded(
   counts: boolean,
 ): Promise<Page> {
   const query = new URLSearchParams({ phase: "succeeded", limit: String(limit), stale: "1" });
-  if (search) query.set("search", search);
+  if (search) query.set("words", wordsOf(search).slice(0, WORDS_MAX).join(" "));
   if (after) query.set("after", after);
   if (counts || !search) return call(`/api/v1/jobs?${query}`);
 

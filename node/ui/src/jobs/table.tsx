@@ -120,6 +120,7 @@ function Row({ job, filters }: { job: Job; filters: Filters }) {
       <td class="job-thumbnail">{tile && <PictureButton tile={tile} />}</td>
       <td class="job-request">
         <p title={captionOf(job)}>{job.path ?? captionOf(job)}</p>
+        {job.waiting_reason && <p class="hint">{texts.waitingReason(job.waiting_reason)}</p>}
         {job.phase === "failed" && <p class="fault">{texts.failureText(job.error)}</p>}
       </td>
       <td data-name={texts.tenant}>

@@ -37,7 +37,7 @@ const ROLES: Record<string, string> = {
 };
 
 const SETTING_GROUPS: Record<string, string> = {
-  archive: "Archive",
+  archive: "Kept results",
   comfy: "Pools",
   health: "Worker health",
   jobs: "Jobs",
@@ -48,16 +48,24 @@ const SETTING_GROUPS: Record<string, string> = {
   pools: "Pools",
   queue: "Queue",
   regions: "Regions",
-  retention: "Retention",
+  retention: "Retention and expired jobs",
   scaling: "Scaling",
+  stars: "Kept results",
   webhooks: "Webhooks",
 };
 
 export const clusterEn = {
-  archivePending: "To be archived",
-  archived: "Archived",
+  archivePending: "To be copied",
+  archived: "Copied",
   tabGallery: "Gallery",
   tabJobs: "Jobs",
+  nodesDown: (nodes: number[]) =>
+    nodes.length === 1 ? `Node ${nodes[0]} is down` : `Nodes ${nodes.join(", ")} are down`,
+  nodesDownFix: "Check the machine, its network and `atelierd`.",
+  consequences: (count: number) => `Details and consequences (${count})`,
+  settingsCommon: "Common",
+  settingDurationHint: "with the unit d, h, m, s or ms",
+  tabKeys: "Keys",
   tabSettings: "Settings",
   pageForbidden: (role: string, needed: string) =>
     `The role ${role} cannot open this page. Sign in with a ${needed}, operate or admin key.`,
@@ -83,7 +91,6 @@ export const clusterEn = {
 
   // The cluster's events.
   eventsTitle: "Events",
-  eventsNone: "No events yet.",
   eventName: "Event",
   eventEnded: "Ended",
   eventText: (kind: string, subject: string) => EVENTS[kind]?.(subject) ?? `${kind}: ${subject}`,
@@ -108,12 +115,12 @@ export const clusterEn = {
   nextAttemptAt: (time: string) => `The next attempt starts at ${time} or later.`,
   jobCancel: "Cancel job",
   jobRetry: "Retry job",
-  jobKeep: "Star job",
+  jobKeep: "Keep job",
   effectJobCancel: "The job stops and returns no results.",
   effectJobRetry:
     "Submits a new job with the same parameters and seed. If this job was already retried, opens that retry.",
   effectJobKeep:
-    "Archives all of the job's images in object storage. Only an administrator can erase archived images.",
+    "Copies all of the job's images to object storage. Only an administrator can erase them there.",
 
   // Backups.
   backupsTitle: "Backups",

@@ -39,7 +39,8 @@ const ROLES: Record<string, string> = {
 };
 
 const SETTING_GROUPS: Record<string, string> = {
-  archive: "归档",
+  archive: "保留的结果",
+  stars: "保留的结果",
   comfy: "池",
   health: "工作节点健康",
   jobs: "任务",
@@ -56,10 +57,16 @@ const SETTING_GROUPS: Record<string, string> = {
 };
 
 export const clusterZh: typeof clusterEn = {
-  archivePending: "待归档",
-  archived: "已归档",
+  archivePending: "待复制",
+  archived: "已复制",
   tabGallery: "图库",
   tabJobs: "任务",
+  nodesDown: (nodes) => `节点 ${[nodes].flat().join("、")} 已宕机`,
+  nodesDownFix: "请检查该机器、它的网络和 `atelierd`。",
+  consequences: (count) => `详情与影响（${count}）`,
+  settingsCommon: "常用",
+  settingDurationHint: "单位可用 d、h、m、s 或 ms",
+  tabKeys: "密钥",
   tabSettings: "设置",
   pageForbidden: (role, needed) =>
     `角色 ${role} 无法打开此页面。请使用 ${needed}、operate 或 admin 密钥登录。`,
@@ -84,7 +91,6 @@ export const clusterZh: typeof clusterEn = {
 
   // The cluster's events.
   eventsTitle: "事件",
-  eventsNone: "尚无事件。",
   eventName: "事件",
   eventEnded: "结束",
   eventText: (kind, subject) => EVENTS[kind]?.(subject) ?? `事件 ${kind}：${subject}`,
@@ -108,10 +114,10 @@ export const clusterZh: typeof clusterEn = {
   nextAttemptAt: (time) => `下次尝试最早于 ${time} 开始。`,
   jobCancel: "取消任务",
   jobRetry: "重试任务",
-  jobKeep: "为任务加星",
+  jobKeep: "保留任务",
   effectJobCancel: "任务将停止，且不返回结果。",
   effectJobRetry: "以相同的参数和种子提交新任务。若已重试过，则打开那次重试。",
-  effectJobKeep: "将任务的全部图片归档到对象存储。只有管理员能彻底删除已归档的图片。",
+  effectJobKeep: "将任务的全部图片复制到对象存储。只有管理员能将其彻底删除。",
 
   // Backups.
   backupsTitle: "备份",

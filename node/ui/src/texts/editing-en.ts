@@ -16,7 +16,6 @@ export const editingEn = {
   mask_padding: "Padding",
   mask_blur: "Feather",
   mask_mode: "Grey in the mask",
-  mask_channel: "Mask channel",
   maskModeAuto: "automatic",
   maskModeHard: "rounded",
   maskModeSoft: "blends",

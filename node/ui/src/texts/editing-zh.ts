@@ -17,7 +17,6 @@ export const editingZh: typeof editingEn = {
   mask_padding: "边缘预留",
   mask_blur: "羽化",
   mask_mode: "蒙版中的灰色",
-  mask_channel: "蒙版通道",
   maskModeAuto: "自动",
   maskModeHard: "取黑或白",
   maskModeSoft: "混合",

@@ -62,7 +62,7 @@ export const en = {
   // The form.
   formTitle: "New image",
   prompt: "Prompt",
-  promptHint: "Describe the image. Ctrl+Enter generates.",
+  promptHint: "Describe the image. Ctrl+Enter generates, and Ctrl+Alt+Enter cancels.",
   size: "Size",
   sizeDefault: (size: string) => (size ? `${size} (default)` : "model default"),
   sizeCustom: "custom …",
@@ -198,7 +198,7 @@ export const en = {
   // Pictures.
   galleryTitle: "Gallery",
   galleryNone: "No images yet.",
-  gallerySearchPaused: "Older starred images have not been searched yet.",
+  gallerySearchPaused: "Older kept images have not been searched yet.",
   gallerySearchOlder: "Search older",
   galleryNoMatch: "No prompt matches.",
   search: "Search prompts",
@@ -323,7 +323,7 @@ export const en = {
   value: "Value",
   defaultValue: "Default",
   range: "Range",
-  unit: (unit: string): string => unit,
+  unit: (unit: string, count = 0): string => (count === 1 ? unit.replace(/(?<=\w{3})s$/, "") : unit),
   /** None where the peer's own words are the text. */
   settingAbout: (_key: string): string | undefined => undefined,
   isDefault: "default",
@@ -345,7 +345,6 @@ export const en = {
 
   // The event log.
   trailTitle: "Audit log",
-  trailNone: "No admin actions or leader failures yet.",
   act: "Action",
 
   // Confirmations.

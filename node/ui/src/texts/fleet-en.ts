@@ -68,8 +68,8 @@ export const fleetEn = {
   keyLimits: "Limits",
   jobs_per_minute: "Jobs per minute",
   images_per_day: "Images per day (UTC)",
-  limitedJobs: (limit: string) => `${limit} jobs/min`,
-  limitedImages: (limit: string) => `${limit} images/day`,
+  limitedJobs: (limit: string) => `${limit} ${limit === "1" ? "job" : "jobs"}/min`,
+  limitedImages: (limit: string) => `${limit} ${limit === "1" ? "image" : "images"}/day`,
   confirmLimits: (name: string) => `Limit the key ${name}`,
   effectLimits:
     "Requests beyond a limit are refused until its period ends. 0 means no limit. " +

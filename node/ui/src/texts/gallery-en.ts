@@ -9,9 +9,9 @@ export const galleryEn = {
   galleryCount: (n: number, more: boolean) => `${images(n)}${more ? " loaded" : ""}`,
   galleryFull: "The gallery has reached its size limit. Search to find older images.",
   galleryKeptFailed: (why: string) =>
-    `Some starred images may be missing from this list. Retrying. Cause: ${why}`,
+    `Some kept images may be missing from this list. Retrying. Cause: ${why}`,
   galleryDamaged: (n: number, ids: string) =>
-    `Starred jobs that are damaged in object storage and not shown: ${n}, including ${ids}. Ask an administrator to restore their files.`,
+    `Kept jobs that are damaged in object storage and not shown: ${n}, including ${ids}. Ask an administrator to restore their files.`,
 
   galleryRetention: (age: string, jobs: number) =>
     `Images are deleted after ${age}, or sooner if the cluster has over ${number(jobs)} finished jobs.`,
@@ -23,7 +23,7 @@ export const galleryEn = {
   gallerySelectAll: "Select all",
   gallerySelected: (n: number, size: string) => `${number(n)} selected, ${size}`,
   galleryClear: "Clear",
-  galleryKeys: "Arrows move · Space selects · Shift selects a range · S stars · Enter opens",
+  galleryKeys: "Arrows move · Space selects · Shift selects a range · K keeps · Enter opens",
   galleryCompare: "Compare",
   galleryCompareHint: "Compare two selected images",
   galleryCancelled: "Cancelled.",
@@ -46,8 +46,8 @@ export const galleryEn = {
   galleryDeleteNeedsKey: "Sign in with an API key to delete images",
   galleryDeleteTitle: "Delete images",
   galleryDeleteFinal: "Deleting cannot be undone.",
-  galleryKeptNotDeleted: "Starred images are not deleted.",
-  galleryKeptSelected: (n: number) => `Skipped because starred: ${images(n)}.`,
+  galleryKeptNotDeleted: "Kept images are not deleted.",
+  galleryKeptSelected: (n: number) => `Skipped because kept: ${images(n)}.`,
   gallerySharedJobs: (n: number) =>
     `Jobs are deleted whole. ${images(n)} of your selection will stay, unless you also delete the other images of the same jobs.`,
   galleryDeleteOthers: (n: number) => `Also delete ${images(n)} that I did not select`,

@@ -10,9 +10,9 @@ export const galleryZh: typeof galleryEn = {
   galleryAll: "全部",
   galleryCount: (n, more) => `${more ? "已加载 " : ""}${images(n)}`,
   galleryFull: "图库已达到数量上限。请通过搜索查找更早的图片。",
-  galleryKeptFailed: (why) => `列表中可能缺少部分已加星的图片，正在重试。原因：${why}`,
+  galleryKeptFailed: (why) => `列表中可能缺少部分已保留的图片，正在重试。原因：${why}`,
   galleryDamaged: (n, ids) =>
-    `对象存储中有 ${n} 个已加星的任务损坏，无法显示，包括 ${ids}。请联系管理员恢复其文件。`,
+    `对象存储中有 ${n} 个已保留的任务损坏，无法显示，包括 ${ids}。请联系管理员恢复其文件。`,
 
   galleryRetention: (age, jobs) =>
     `图片在 ${age}后删除；集群中已结束的任务超过 ${number(jobs)} 个时会提前删除。`,
@@ -24,7 +24,7 @@ export const galleryZh: typeof galleryEn = {
   gallerySelectAll: "全选",
   gallerySelected: (n, size) => `已选 ${number(n)} 张，${size}`,
   galleryClear: "取消选择",
-  galleryKeys: "方向键移动 · 空格键选择 · Shift 连选 · S 加星 · Enter 打开",
+  galleryKeys: "方向键移动 · 空格键选择 · Shift 连选 · K 保留 · Enter 打开",
   galleryCompare: "对比",
   galleryCompareHint: "对比所选的两张图片",
   galleryCancelled: "已取消。",
@@ -45,8 +45,8 @@ export const galleryZh: typeof galleryEn = {
   galleryDeleteNeedsKey: "使用 API 密钥登录后才能删除图片",
   galleryDeleteTitle: "删除图片",
   galleryDeleteFinal: "删除后无法恢复。",
-  galleryKeptNotDeleted: "已加星的图片不会被删除。",
-  galleryKeptSelected: (n) => `因已加星而跳过：${images(n)}。`,
+  galleryKeptNotDeleted: "已保留的图片不会被删除。",
+  galleryKeptSelected: (n) => `因已保留而跳过：${images(n)}。`,
   gallerySharedJobs: (n) =>
     `任务只能整体删除。除非同时删除同一任务的其他图片，否则所选的 ${images(n)}不会被删除。`,
   galleryDeleteOthers: (n) => `同时删除我未选择的 ${images(n)}`,

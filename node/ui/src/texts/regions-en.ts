@@ -9,7 +9,6 @@ const causes: Record<string, string> = {
 
 export const regionsEn = {
   regionsTitle: "Regions",
-  regionsNone: "No member has a region. Set one with",
   regionName: "Region",
   regionNodes: "Members",
   regionVoters: "Voters",

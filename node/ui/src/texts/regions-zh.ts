@@ -5,7 +5,6 @@ import { regionWordInChinese } from "./stored";
 
 export const regionsZh: typeof regionsEn = {
   regionsTitle: "区域",
-  regionsNone: "尚无成员设置区域。设置方法：",
   regionName: "区域",
   regionNodes: "成员",
   regionVoters: "投票成员",

@@ -1,35 +1,35 @@
-/** English texts for stars. */
+/** English texts for kept images. */
 
 const images = (n: number) => (n === 1 ? "1 image" : `${n.toLocaleString("en")} images`);
 
 export const starsEn = {
-  star: "Star",
-  unstar: "Remove star",
-  starred: "Starred",
-  starredArchiving: "Starred, archiving …",
-  starHint: "Star this job's images, so that they do not expire",
-  starArchivesHint: "Star this job's images. They are archived in object storage, which is final.",
-  starArchivedHint: "Archived in object storage. The star cannot be removed.",
-  starNotChanged: "The star was not changed",
-  noneStarred: "No starred images yet. Click the star on an image under All.",
-  starsDoNotExpire: "Starred images do not expire.",
-  starsUnavailable: "This node cannot star images now: download those that you want to keep.",
+  star: "Keep",
+  unstar: "Stop keeping",
+  starred: "Kept",
+  starredArchiving: "Kept, copying …",
+  starHint: "Keep this job's images, so that they do not expire",
+  starArchivesHint: "Keep this job's images. They are copied to object storage, which is final.",
+  starArchivedHint: "Kept in object storage, which cannot be undone.",
+  starNotChanged: "It was not changed",
+  noneStarred: "No kept images yet. Click Keep on an image under All.",
+  starsDoNotExpire: "Kept images do not expire.",
+  starsUnavailable: "This node cannot keep images now: download those that you need.",
 
-  starTitle: "Star images",
-  starEffect: "Starred images do not expire. You can remove the star later.",
+  starTitle: "Keep images",
+  starEffect: "Kept images do not expire. You can stop keeping them later.",
   starFinal:
-    "Starred images are archived in object storage. They do not expire, and cannot be deleted here.",
+    "Kept images are copied to object storage. They do not expire, and cannot be deleted here.",
   starOthers: (n: number) =>
-    `A star belongs to a whole job, so this includes ${images(n)} that you did not select.`,
-  starCount: (n: number) => `Star ${images(n)}`,
-  starring: "Starring",
-  starredCount: (n: number) => `Starred ${images(n)}.`,
+    `Only a whole job can be kept, so this includes ${images(n)} that you did not select.`,
+  starCount: (n: number) => `Keep ${images(n)}`,
+  starring: "Keeping",
+  starredCount: (n: number) => `Kept ${images(n)}.`,
 
-  unstarTitle: "Remove stars",
+  unstarTitle: "Stop keeping images",
   unstarEffect:
-    "Images without a star expire like any other. If the cluster is at its limit of finished jobs, old ones are deleted at once.",
+    "These images then expire like any other. If the cluster is at its limit of finished jobs, old ones are deleted at once.",
   unstarOverdue: (n: number) => `${images(n)} will be deleted at once: the retention has passed.`,
-  unstarCount: (n: number) => `Remove the star from ${images(n)}`,
-  unstarring: "Removing stars",
-  unstarredCount: (n: number) => `Removed the star from ${images(n)}.`,
+  unstarCount: (n: number) => `Stop keeping ${images(n)}`,
+  unstarring: "Updating",
+  unstarredCount: (n: number) => `Stopped keeping ${images(n)}.`,
 };

@@ -1,5 +1,7 @@
+import { readdirSync, readFileSync } from "node:fs";
 import { expect, it } from "vitest";
 import { en } from "./en";
+import { NODE } from "./peers-source";
 import { zh } from "./zh";
 
 /**
@@ -25,6 +27,22 @@ it("settings are told of in Chinese, and one that is too new in the peer's words
   for (const key of ["jobs.attempts_max", "queue.weight.studio"]) expect(zh.settingAbout(key)).toMatch(/\p{Script=Han}/u);
   expect(zh.settingAbout("jobs.of_tomorrow")).toBeUndefined();
   expect([zh.unit("jobs"), zh.unit("MiB")]).toEqual(["个任务", "MiB"]);
+});
+
+it("every setting has a Chinese description", () => {
+  const reference = readFileSync(`${NODE}/../docs/reference/configuration-reference.md`, "utf8");
+  const keys = [...(reference.split("## Cluster settings")[1] ?? "").matchAll(/^\| `(.*?)`/gm)];
+  expect(keys.length).toBeGreaterThan(40);
+  expect(keys.map(([, key = ""]) => key).filter((key) => !zh.settingAbout(key))).toEqual([]);
+});
+
+it("a job is running, and an image is kept", () => {
+  const files = readdirSync(import.meta.dirname, { recursive: true, encoding: "utf8" });
+  for (const file of files.filter((name) => /(en|zh|codes\/\w+)\.ts$/.test(name))) {
+    const code = readFileSync(`${import.meta.dirname}/${file}`, "utf8").replace(/^import .*/gm, "");
+    const texts = code.match(/"[^"\n]*"(?!:)|`[^`]*`/g)?.join("\n").replace(/\w+\.\w[\w.]*/g, "");
+    expect(texts, file).not.toMatch(/\b(leased|(un)?star(s|red|ring)?|archiv(ed|es|ing))\b|加星|星标|收藏|归档/i);
+  }
 });
 
 it("both take the same parameters", () => {

@@ -24,6 +24,10 @@ export const viewerEn = {
   adviceAdapters: (names: string) => `Try it without ${names}.`,
 
   reuseShort: "Reuse",
+  vary: "Vary",
+  varyHint: "Vary: generate again with another seed",
+  inpaint: "Inpaint",
+  inpaintHint: "Inpaint: paint over a part to generate it again",
   inputShort: "img2img",
   controlShort: "ControlNet",
   upscaleTitle: "Upscale this image",

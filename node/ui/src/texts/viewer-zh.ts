@@ -25,6 +25,10 @@ export const viewerZh: typeof viewerEn = {
   adviceAdapters: (names) => `请尝试不使用 ${names}。`,
 
   reuseShort: "复用",
+  vary: "变体",
+  varyHint: "变体：换一个种子再次生成",
+  inpaint: "重绘",
+  inpaintHint: "重绘：涂抹一部分，重新生成该区域",
   inputShort: "图生图",
   controlShort: "控制图",
   upscaleTitle: "放大此图片",

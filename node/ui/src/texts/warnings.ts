@@ -15,6 +15,7 @@ const summaries = new Map(
       "模型类型（Turbo 或基础模型）只是猜测，猜错会导致图片质量差；请运维人员设置 engine.variant",
     variant_changed:
       "任务被接受后模型类型（Turbo 或基础模型）已改变，其步数和引导可能不再合适；如果图片质量差，请重新提交",
+    steps_on_distilled_model: "步数远多于此蒸馏模型所需，只会更慢",
     image_cropped: "输入图片已居中裁剪",
     mask_stretched: "蒙版已拉伸到输入图片的尺寸",
     strength_below_one_step: "强度不足一步，图片的变化会大于所请求的",

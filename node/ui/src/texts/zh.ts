@@ -21,8 +21,8 @@ import { warningInChinese } from "./warnings";
 
 /** What the settings are; the peers say it in English, also of one that is too new to stand here. */
 const settings: Record<string, string> = {
-  "archive.backlog_max": "最多可有多少个已成功的任务等待归档；达到后，新的保留请求会被拒绝",
-  "archive.keep": "把该租户每个新任务的结果归档到对象存储",
+  "archive.backlog_max": "最多可有多少个保留的任务等待复制到对象存储；达到后，新的保留请求会被拒绝",
+  "archive.keep": "在对象存储中保留该租户每个新任务的结果",
   "comfy.upload_names": "content：上传返回的名称由文件内容决定；client 或留空：使用客户端给出的名称",
   "comfy.pool": "根路径和 /api 下的 ComfyUI 路由所使用的池；留空：唯一的 ComfyUI 池",
   "health.breaker_failures": "连续失败多少次尝试后打开工作节点的熔断器；0：从不",
@@ -47,6 +47,8 @@ const settings: Record<string, string> = {
   "loras.tenants": "可查看和使用该 LoRA 的租户，或 *；留空：不限",
   "members.ephemeral_ttl_s": "临时工作节点失去响应多久后被移除",
   "models.allow_mixed": "允许每个节点使用自己配置的模型；相同的请求可能因此得到不同的图片",
+  "models.canary_jobs_min": "候选版本须成功完成多少个任务，才会自动转正",
+  "models.phase_timeout_s": "发布的某个阶段比计划多用了这么久时回滚",
   "models.slowdown_percent_max": "候选版本的试生成比稳定版本慢出此比例时回滚；0：从不",
   "models.transfer_mb_per_s": "每个节点获取模型文件的最高速率；0：不限",
   "pools.tenants": "可使用该池的租户，或 *；留空：ComfyUI 池仅限 default，openai-images 池不限",
@@ -60,10 +62,10 @@ const settings: Record<string, string> = {
   "retention.age_s": "任务结束后保留记录的时间",
   "retention.jobs": "保留多少个已结束的任务；超出此数或超过 1 GiB 时，最旧的会被清除",
   "scaling.drain_s": "扩缩容信号按在此时间内完成积压任务来计算所需槽位",
-  "stars.tenant_jobs_max": "没有对象存储时，一个租户最多可为多少个任务加星；0：不允许",
-  "stars.tenant_mb_max": "没有对象存储时，一个租户加星任务的结果总大小；0：不允许",
-  "stars.jobs_max": "没有对象存储时，所有租户合计最多可为多少个任务加星；0：不允许",
-  "stars.mb_max": "没有对象存储时，所有租户加星任务的结果总大小；0：不允许",
+  "stars.tenant_jobs_max": "没有对象存储时，一个租户最多可保留多少个任务；0：不允许",
+  "stars.tenant_mb_max": "没有对象存储时，一个租户保留任务的结果总大小；0：不允许",
+  "stars.jobs_max": "没有对象存储时，所有租户合计最多可保留多少个任务；0：不允许",
+  "stars.mb_max": "没有对象存储时，所有租户保留任务的结果总大小；0：不允许",
   "uploads.tenant_mb_max": "一个租户的输入图片在一个节点上存储后的总大小；0：只受节点可用空间的限制",
   "webhooks.allow": "Webhook 可使用的 URL 前缀，例如 https://app.example.com/hooks；留空：全部禁止",
   "webhooks.public_url": "集群的 URL，用于 Webhook 正文中的链接；留空：链接只含路径",
@@ -133,7 +135,7 @@ export const zh: Texts = {
 
   formTitle: "新图片",
   prompt: "提示词",
-  promptHint: "要画什么。按 Ctrl+Enter 生成。",
+  promptHint: "要画什么。按 Ctrl+Enter 生成，按 Ctrl+Alt+Enter 取消。",
   size: "尺寸",
   sizeDefault: (size: string) => (size ? `${size}（模型默认）` : "模型默认"),
   sizeCustom: "自定义……",
@@ -257,7 +259,7 @@ export const zh: Texts = {
 
   galleryTitle: "图库",
   galleryNone: "还没有图片。",
-  gallerySearchPaused: "尚未搜索更早的收藏图片。",
+  gallerySearchPaused: "尚未搜索更早的保留图片。",
   gallerySearchOlder: "搜索更早的图片",
   galleryNoMatch: "没有匹配的提示词。",
   search: "搜索提示词",
@@ -392,7 +394,6 @@ export const zh: Texts = {
   undoWhy: (version) => `撤回版本 ${version}`,
 
   trailTitle: "审计日志",
-  trailNone: "尚无管理操作。",
   act: "操作",
 
   reason: "原因",

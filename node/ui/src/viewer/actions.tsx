@@ -20,7 +20,7 @@ import { compare, marked } from "./compare-state";
 import { sameImage } from "./navigation";
 import type { Size } from "./parameter-rows";
 import { saveFile } from "./save-file";
-import { reuseParameters, sendToControl, sendToInput } from "./to-form";
+import { inpaint, reuseParameters, sendToControl, sendToInput, vary } from "./to-form";
 import { UpscaleDialog } from "./upscale-dialog";
 
 interface Props {
@@ -76,6 +76,8 @@ function FormActions({ tile, size }: Props) {
   return (
     <div class="action-group">
       {isOwn && button(texts.reuseShort, texts.again, reuseParameters)}
+      {isOwn && button(texts.vary, texts.varyHint, vary)}
+      {image && button(texts.inpaint, texts.inpaintHint, inpaint)}
       {image && button(texts.inputShort, texts.beginFromThis, sendToInput)}
       {controlnets.length > 0 && button(texts.controlShort, texts.sendToControl, sendToControl)}
       {upscale && isOwn && <UpscaleButton tile={tile} size={size} />}

@@ -2,12 +2,21 @@
 
 import { call, getPicture } from "../api";
 import { chooseControlImage, control, reuseControlImage } from "../draw/control-image";
-import { change, endOutpainting, fill, fillings, form, reuseWarnings } from "../draw/form-state";
+import {
+  change,
+  endOutpainting,
+  fill,
+  fillings,
+  form,
+  isPainting,
+  isSubmitWanted,
+  reuseWarnings,
+} from "../draw/form-state";
 import type { Tile } from "../draw/gallery-state";
-import { fromJob } from "../draw/parameters";
+import { fromJob, type Parameters } from "../draw/parameters";
 import { opened } from "../draw/picture";
 import { say } from "../draw/received";
-import { beginFromPicture, beginLike, sourceProblem } from "../draw/source";
+import { beginFromPicture, beginLike, source, sourceProblem } from "../draw/source";
 import { lookWhatIsTaken, takes } from "../draw/takes";
 import { fileName } from "../gallery/file-name";
 import { t } from "../texts";
@@ -15,14 +24,33 @@ import type { Job, Schemas } from "../wire";
 import { changesSince } from "./reproducibility";
 
 /** Replaces everything in the form that affects the image, and warns if that is not enough. */
-export async function reuseParameters({ job, index }: Tile): Promise<void> {
+export async function reuseParameters(tile: Tile): Promise<void> {
+  await fillFrom(tile, {});
+}
+
+/** Generates with an image's parameters and a random seed. */
+export async function vary(tile: Tile): Promise<void> {
+  if (await fillFrom(tile, { seed: "" })) isSubmitWanted.value = true;
+}
+
+/** Makes an image the input, with its own prompt and a random seed, and opens the mask painter. */
+export async function inpaint(tile: Tile): Promise<void> {
+  const { prompt, exact_prompt = "" } = fromJob(tile.job, tile.index);
+  change({ seed: "", ...(!tile.job.pool && { prompt, exact_prompt }) });
+  await sendToInput(tile);
+  isPainting.value = source.value !== null && sourceProblem.value === "";
+}
+
+/** Returns whether the form has all of the job's images, and has not been filled again since. */
+async function fillFrom({ job, index }: Tile, except: Partial<Parameters>): Promise<boolean> {
   openForm();
-  fill(fromJob(job, index), t.value.formFilled);
+  fill({ ...fromJob(job, index), ...except }, t.value.formFilled);
   const filling = fillings.value;
   const [changes] = await Promise.all([checkCluster(job), beginLike(job), reuseControlImage(job)]);
-  if (fillings.value !== filling) return;
+  if (fillings.value !== filling) return false;
   const lacksImage = sourceProblem.value !== "" || control.problem.value !== "";
   reuseWarnings.value = lacksImage ? [...changes, t.value.reuseImageGone] : changes;
+  return !lacksImage;
 }
 
 export async function sendToInput(tile: Tile): Promise<void> {

@@ -145,12 +145,12 @@ export const errors: Record<string, string> = {
   // Images and artifacts.
   artifact_not_found: "没有节点存有 {digest}",
   image_lost: "图片 {digest} 已丢失：没有节点存有副本；请重试其任务以重新生成",
-  archived_image_unreadable: "无法读取已归档的图片 {digest}：{reason}",
+  archived_image_unreadable: "无法读取保留的图片 {digest}：{reason}",
   disk_reserve_reached: "此节点的磁盘即将写满，剩余空间已为日志预留；请释放空间或使用其他节点",
   disks_full: "所有节点都没有可存放结果的磁盘空间；请释放空间或添加节点",
   disk_share_reached: "磁盘即将写满，剩余空间已留给占用较少的租户；请删除部分任务或释放空间",
   image_store_full:
-    "此节点的图片存储已满（{used_mb} / {limit_mb} MB），且没有可清除的已归档或已过期图片；请调高 jobs.image_store_mb_max，或等待任务归档或清除",
+    "此节点的图片存储已满（{used_mb} / {limit_mb} MB），且没有可清除的图片；请调高 jobs.image_store_mb_max，或等待任务复制到对象存储或清除",
   artifact_unavailable: "可访问的节点都没有 {digest}；有 {unresponsive} 个节点没有响应",
   input_image_not_found: "{field}：没有节点存有 {digest}；请先上传图片",
   image_empty: "图片为空；应为 PNG、JPEG 或 WebP",
@@ -383,7 +383,7 @@ export const errors: Record<string, string> = {
   file_not_convertible:
     "此文件的类型为 {media_type}，只有 PNG、JPEG 和 WebP 图片可以转换；请去掉 format 和 thumbnail",
   archive_backlog_full:
-    "已有 {limit} 个保留的任务等待归档，达到上限；请修复对象存储（见 `atelier doctor`）、调高 archive.backlog_max，或不带 keep 提交",
+    "已有 {limit} 个保留的任务等待复制到对象存储，达到上限；请修复对象存储（见 `atelier doctor`）、调高 archive.backlog_max，或不带 keep 提交",
   setting_needs_level: "此设置需要功能级别 {needed}，而集群当前的级别为 {level}",
   erase_needs_level:
     "彻底删除需要功能级别 {needed}，而集群处于级别 {level}；请升级所有节点和工作节点",
@@ -395,18 +395,18 @@ export const errors: Record<string, string> = {
   keep_needs_storage: "此节点没有用于保留结果的对象存储；请在每个节点上设置 storage.url",
   stars_need_level: "未设置 storage.url 时，保留结果需要功能级别 {needed}，而集群处于级别 {level}",
   tenant_stars_full:
-    "该租户加星的任务已达上限：{setting} 为 {limit}；请取消部分星标（`atelier job keep --undo`），或请运维人员调高此设置",
+    "该租户保留的任务已达上限：{setting} 为 {limit}；请取消保留部分任务（`atelier job keep --undo`），或请运维人员调高此设置",
   cluster_stars_full:
-    "所有租户加星的任务已达上限：{setting} 为 {limit}；请取消部分星标（`atelier job keep --undo`），或请运维人员调高此设置或设置 storage.url",
+    "所有租户保留的任务已达上限：{setting} 为 {limit}；请取消保留部分任务（`atelier job keep --undo`），或请运维人员调高此设置或设置 storage.url",
   star_records_full:
-    "所有加星任务的提示词和参数已达 {limit} MB 的上限；请取消部分星标（`atelier job keep --undo`），或请运维人员设置 storage.url",
+    "所有保留任务的提示词和参数已达 {limit} MB 的上限；请取消保留部分任务（`atelier job keep --undo`），或请运维人员设置 storage.url",
   stars_fill_image_store:
-    "加星的任务最多可占用 {limit} MB，即此节点 jobs.image_store_mb_max 的一半；请取消部分星标（`atelier job keep --undo`），或请运维人员调高该上限",
+    "保留的任务最多可占用 {limit} MB，即此节点 jobs.image_store_mb_max 的一半；请取消保留部分任务（`atelier job keep --undo`），或请运维人员调高该上限",
   star_needs_result:
-    "没有对象存储时，图片为 {width}x{height} 的任务须在得知其字节数后才能加星；请不带 keep 提交，并在任务成功后加星",
+    "没有对象存储时，图片为 {width}x{height} 的任务须在得知其字节数后才能保留；请不带 keep 提交，并在任务成功后保留",
   keep_without_result: "任务 {job} 没有可保留的结果：其状态为 {phase}",
-  archive_unavailable: "无法读取已保留结果的归档（{reason}）",
-  archive_damaged: "归档对象 {object} 已丢失或损坏；请在对象存储中恢复它",
+  archive_unavailable: "无法读取保留的结果（{reason}）",
+  archive_damaged: "保留的对象 {object} 已丢失或损坏；请在对象存储中恢复它",
   backup_failed: "备份失败（{reason}）",
   mark_not_kept: "此节点已不再保留日志条目 {index} 处的状态；请重新放置标记",
 

@@ -12,7 +12,7 @@ export const findings: Record<string, string> = {
   check_certificate: "证书",
   check_backup: "备份",
   check_storage: "存储",
-  check_archive: "归档",
+  check_archive: "保留的结果",
   check_erasures: "彻底删除",
   check_webhooks: "Webhook 回调",
   check_engine: "引擎",
@@ -78,7 +78,7 @@ export const findings: Record<string, string> = {
   check_image_store: "图片存储",
   image_store_used: "已用 {used_mb} MB，上限 {limit_mb} MB",
   fix_image_store_full:
-    "此节点正在拒绝新任务：请调高 jobs.image_store_mb_max、缩短任务保留时间，或检查保留的结果是否正常归档",
+    "此节点正在拒绝新任务：请调高 jobs.image_store_mb_max、缩短任务保留时间，或检查保留的结果是否正常复制到对象存储",
   disk_free: "剩余 {gib} GiB",
   disk_unreadable: "无法获知剩余空间：{reason}",
   disk_at_reserve: "该节点不再存储图片，因为磁盘的剩余空间已为日志预留",
@@ -99,23 +99,23 @@ export const findings: Record<string, string> = {
   fix_certificate_files: "请更正这些文件；在此之前节点仍使用原来的证书",
 
   // Kept results.
-  archive_current: "没有等待归档的任务",
-  archive_backlog: "有 {count} 个保留的任务等待归档；最早的一个在 {minutes} 分钟前成功",
-  archive_attempt_failed: "最近一次归档失败：{reason}",
+  archive_current: "没有等待复制到对象存储的任务",
+  archive_backlog: "有 {count} 个保留的任务等待复制到对象存储；最早的一个在 {minutes} 分钟前成功",
+  archive_attempt_failed: "最近一次复制失败：{reason}",
   erasure_waits:
     "进行中的彻底删除：{count} 项；最早的一项开始于 {minutes} 分钟前，正在等待这些节点：{nodes}",
   fix_erasure: "请启动或移除这些节点；运行中节点的日志会给出原因，例如存储桶拒绝删除",
   archive_at_limit: "新的保留请求会被拒绝（archive.backlog_max）",
   fix_archive:
-    "请修复对象存储，或启动持有图片的节点；归档会自动继续。图片已丢失的任务可用 `atelier job keep --undo ID` 释放",
-  archive_needs_level: "在功能级别 {level}，只有旧版本的节点会归档；本节点需要级别 {needed}",
+    "请修复对象存储，或启动持有图片的节点；复制会自动继续。图片已丢失的任务可用 `atelier job keep --undo ID` 释放",
+  archive_needs_level: "在功能级别 {level}，只有旧版本的节点会复制；本节点需要级别 {needed}",
   marker_missing:
     "{storage} 缺少本集群的标记，可能未挂载、已被清空或是另一个存储；备份、保留结果和擦除都在等待",
   fix_marker_in_directory:
     "请挂载该存储，节点无需重启。只有在其内容确已永久丢失时，才可创建空文件 {path} 来接受它",
   fix_marker_in_bucket:
     "请检查 storage.endpoint。只有在存储桶内容确已永久丢失时，才可上传空对象 {url} 来接受它",
-  fix_archive_level: "请升级或移除其余成员；等待归档的任务不会被清除",
+  fix_archive_level: "请升级或移除其余成员；等待复制到对象存储的任务不会被清除",
   fix_archive_storage: "请在每个节点上设置 storage.url，并依次重启",
   webhooks_current: "没有等待投递的 Webhook",
   webhook_backlog: "{count} 个 Webhook 等待投递；最早的已等待 {minutes} 分钟",

@@ -123,6 +123,7 @@ export const http: Record<string, string> = {
   response_node_stopped: "此节点在响应完成之前已关闭；请将请求发送到其他节点",
   response_too_large: "响应超过 {max} 字节；请拆分输入，或调小 max_tokens",
   model_not_found: "没有模型“{model}”；可用的有：{available}",
+  model_is_for_images: "“{model}”是图片模型；请把它的请求发送到 /v1/images/generations",
   model_version_not_found: "模型“{model}”没有版本“{version}”；可用的有：{available}",
   not_implemented: "{path}：不支持放大和反推提示词；请使用 /sdapi/v1/txt2img 或 /sdapi/v1/img2img",
 };

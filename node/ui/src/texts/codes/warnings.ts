@@ -4,6 +4,8 @@ export const warnings: Record<string, string> = {
   field_unknown: "已忽略 {field}：不支持该选项，或已被其他字段覆盖",
   guidance_on_distilled_model:
     "已使用引导，但此模型是蒸馏模型：耗时加倍，且通常会损害画质；请不要设置引导",
+  steps_on_distilled_model:
+    "运行了 {steps} 步，但此模型是按 {usual} 步蒸馏的：步数更多只会更慢，很少能改善图片；请把步数设为 {usual}",
   guidance_scale_ignored: "已忽略 guidance_scale：它必须为正数，且模型须使用引导",
   negative_prompt_unguided: "已忽略 negative_prompt：它需要引导，而引导已关闭或此模型不使用引导",
   cfg_scale_ignored: "请求的 {scale} 未使用：此模型不支持引导",
