@@ -1,6 +1,7 @@
 import asyncio
 import inspect
 import secrets
+import shutil
 from contextlib import ExitStack, closing
 
 import pytest
@@ -27,6 +28,16 @@ def clean_environment(monkeypatch):
 def tag():
     """A prompt that finds the jobs of one test."""
     return f"a cat {secrets.token_hex(4)}"
+
+
+@pytest.fixture
+def npm_folder(tmp_path):
+    """A folder with the packages of clients/package.json."""
+    packages = layout.TARGET / "tmp/npm/node_modules"
+    if not shutil.which("node") or not packages.exists():
+        pytest.skip("Node.js or its packages are missing; run .ci/setup")
+    (tmp_path / "node_modules").symlink_to(packages)
+    return tmp_path
 
 
 @pytest.fixture

@@ -10,6 +10,7 @@ from pathlib import Path
 from atelier_client import Client
 
 ROOT = Path(__file__).resolve().parents[3]
+TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 SMALL = {"width": 64, "height": 64, "steps": 2}
 
 
@@ -55,7 +56,7 @@ class Cluster:
 
 @contextmanager
 def start():
-    built = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/production-layout"
+    built = TARGET / "debug/production-layout"
     given = Path(os.environ.get("ATELIER_PROGRAMS", built.parent)) / built.name
     program = given if given.exists() else built
     with subprocess.Popen(

@@ -42,6 +42,7 @@ UNUSED_ROUTES = {
 # Reads are linearizable, images are converted locally, the tenant is in the body, and a list reads
 # every page.
 UNUSED_PARAMETERS = {"stale", "format", "quality", "thumbnail", "x-tenant", "served_model", "count"}
+UNUSED_PARAMETERS |= {"words"}  # The gallery's search.
 
 
 def test_routes_and_parameters(cluster, client, relay, monkeypatch):

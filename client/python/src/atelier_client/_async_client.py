@@ -226,7 +226,7 @@ class AsyncClient:
         return await self._runner.run(self._jobs.call("POST", id_of(job), "/cancel"))
 
     async def keep(self, job: Job | str, *, undo: bool = False) -> Job:
-        """Stars a job, so that it does not expire. `undo` works unless it is archived."""
+        """Keeps a job, so that it does not expire. `undo` works until it is in object storage."""
         method = "DELETE" if undo else "POST"
         return await self._runner.run(self._jobs.call(method, id_of(job), "/keep"))
 

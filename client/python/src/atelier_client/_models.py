@@ -319,7 +319,7 @@ class Options(TypedDict, total=False):
     deadline_s: int | None
     max_runtime_s: int | None
     keep: bool | None
-    """Stars the job, so that it does not expire. With object storage, it is archived there."""
+    """Keeps the job, so that it does not expire. With object storage, it is copied there."""
     webhook: str | None
     """A URL under `webhooks.allow` that gets a POST when the job ends. See `verify_webhook`."""
     id: str | None
