@@ -14,7 +14,7 @@ use crate::cli::operator::{confirm, who};
 use crate::cli::output::format::OutputArgs;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{named, note, rfc3339};
-use crate::cli::output::wording::count;
+use crate::cli::output::wording::{Wording, count};
 
 /// How long the command waits for the nodes, unless `--timeout` is given.
 const WAIT: Duration = Duration::from_secs(120);
@@ -61,7 +61,7 @@ pub(crate) async fn run(context: &Context, args: EraseArgs) -> Result<Exit, Fail
     }
     if !args.yes {
         for scope in &scopes {
-            note(&format!("this permanently erases {}", describe(scope)));
+            note(&format!("this permanently erases {}", describe(scope, Wording::stderr())));
         }
         let word = match &scopes[..] {
             [scope] => scope.job.map_or(scope.tenant.clone(), |job| job.to_string()),
@@ -207,7 +207,7 @@ fn report_one(
             Outcome::Pending => "began to erase",
             Outcome::Complete => "erased",
         };
-        return context.output.line(&format!("{verb} {}", describe(scope)));
+        return context.output.line(&format!("{verb} {}", describe(scope, Wording::stdout())));
     }
 
     let ErasureScope { tenant, job, jobs, kept_jobs, named_files, versioned_storage, .. } =
@@ -224,15 +224,15 @@ fn report_one(
     }))
 }
 
-fn describe(scope: &ErasureScope) -> String {
+fn describe(scope: &ErasureScope, wording: Wording) -> String {
     let ErasureScope { tenant, jobs, named_files, .. } = scope;
     let kept = scope.kept_jobs.map_or("an unknown number".to_owned(), |jobs| jobs.to_string());
-    let counts = format!("{} in the cluster, {kept} in object storage", count(jobs, "job", "jobs"));
+    let counts = format!("{} in the cluster, {kept} in object storage", wording.jobs(jobs));
     match scope.job {
         Some(job) => format!("job {job} of tenant {tenant:?}: {counts}"),
         None => format!(
             "tenant {tenant:?}: {counts}, {}",
-            count(named_files, "named upload", "named uploads")
+            wording.count(named_files, "named upload", "named uploads")
         ),
     }
 }

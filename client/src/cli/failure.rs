@@ -174,18 +174,19 @@ impl From<Error> for Failure {
 
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
-        let hint = match &error {
-            ConnectError::Address { address, .. } => wants_tls(address),
-            _ => None,
-        };
-        Self::new(Exit::Usage, error.to_string()).hints(hint)
+        match &error {
+            ConnectError::Address { address, reason }
+                if reason.starts_with("https requires TLS") =>
+            {
+                Self::new(
+                    Exit::Usage,
+                    format!("{address} uses TLS, and no CA certificate was given"),
+                )
+                .hint("pass the cluster's ca.pem as --ca FILE or ATELIER_CA")
+            }
+            _ => Self::new(Exit::Usage, error.to_string()),
+        }
     }
-}
-
-/// What is missing where an address that cannot be used begins with https.
-fn wants_tls(address: &str) -> Option<String> {
-    let hint = || "https needs the certificate of the cluster's CA: --ca FILE".to_owned();
-    address.trim().starts_with("https://").then(hint)
 }
 
 impl From<ArtifactError> for Failure {

@@ -12,8 +12,9 @@ pub(super) const GUESSES: &Guesses = &[
     (&["version"], "`atelier --version` prints the version"),
     (&["txt2img", "img2img", "draw", "image"], "`atelier generate` generates an image"),
     (&["settings", "set"], "`atelier config get` lists the settings, and `config set` changes one"),
-    (&["--count", "--num", "--batch-size", "-n"], "`generate` and `job submit` take --images"),
+    (&["cancel", "list", "submit", "show"], "`atelier job --help` lists the commands for jobs"),
+    (&["--count", "--num", "--batch-size"], "`generate` and `job submit` take --images"),
     (&["--status", "--state"], "`job list` and `job cancel` take --phase"),
-    (&["--host", "--url", "--server", "--port"], "--endpoints selects the nodes"),
+    (&["--host", "--url", "--server"], "--endpoints selects the nodes"),
     (&["--json"], "--format json prints JSON"),
 ];

@@ -58,7 +58,7 @@ pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
     let unit_ms: u64 = match &text[digits.len()..] {
         "ms" => 1,
         "" | "s" => 1_000,
-        "m" => 60_000,
+        "m" | "min" => 60_000,
         "h" => 3_600_000,
         "d" => 24 * 3_600_000,
         unit => return Err(format!("unknown unit {unit:?}; use ms, s, m, h or d")),

@@ -53,12 +53,20 @@ pub fn correct(mut error: clap::Error, guesses: &Guesses) -> clap::Error {
             error.kind(),
             clap::error::ErrorKind::InvalidSubcommand | clap::error::ErrorKind::UnknownArgument
         );
+        let is_top_level = unknown == ContextKind::InvalidSubcommand && !is_nested(&error);
+        let applies = is_unknown && (is_top_level || typed.starts_with('-'));
         let guess = guesses.iter().find(|(words, _)| words.contains(&typed.as_str()));
-        if let Some((_, hint)) = guess.filter(|_| is_unknown) {
+        if let Some((_, hint)) = guess.filter(|_| applies) {
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
         }
     }
     error
+}
+
+/// Whether the usage line, `Usage: PROGRAM …`, goes on with a command and not with a placeholder.
+fn is_nested(error: &clap::Error) -> bool {
+    let usage = error.get(ContextKind::Usage).map(ToString::to_string).unwrap_or_default();
+    usage.split_whitespace().nth(2).is_some_and(|word| word.starts_with(char::is_alphabetic))
 }
 
 fn is_meant(typed: &str, known: &str) -> bool {
@@ -73,7 +81,8 @@ mod tests {
 
     fn tips(words: &str) -> String {
         let list = Command::new("list").args([arg!(--stale), arg!(--limit <N>)]);
-        let root = Command::new("x").subcommands([Command::new("erase"), list]);
+        let job = Command::new("job").subcommand(Command::new("show"));
+        let root = Command::new("x").subcommands([Command::new("erase"), list, job]);
         let error = root.try_get_matches_from(words.split(' ')).expect_err("it is unknown");
         correct(error, &[(&["serve"], "use start"), (&["--status"], "use --phase")]).to_string()
     }
@@ -85,6 +94,7 @@ mod tests {
             ("x list --limti 1", "'--limit'", "stale"),
             ("x serve", "tip: use start", "erase"),
             ("x list --status", "tip: use --phase", "stale"),
+            ("x job serve", "unrecognized", "use start"),
             ("x release", "unrecognized", "erase"),
             ("x list --start", "unexpected", "stale"),
         ] {

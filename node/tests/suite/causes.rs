@@ -1,8 +1,9 @@
 //! A newcomer's mistakes, with real nodes: each message begins with its cause.
 
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
-use atelier_testing::{Model, Production, eventually};
+use atelier_testing::{Model, Production, eventually, skip};
 use serde_json::json;
 
 use crate::support::models::text_of;
@@ -47,7 +48,7 @@ fn a_mistyped_model_and_a_paused_queue_are_named_wherever_a_job_waits() {
     let node = Node::start(&["--model", "./toy-modle"]);
     eventually("status names it", || node.cli(&["status"]).1.contains("toy-modle").then_some(()));
     for words in [
-        &["generate", "a cat", "--no-wait"][..],
+        &["generate", "a cat", "--async"][..],
         &["generate", "a cat", "--timeout", "5s"],
         &["job", "list"],
     ] {
@@ -66,12 +67,15 @@ fn a_mistyped_model_and_a_paused_queue_are_named_wherever_a_job_waits() {
 #[test]
 fn a_setting_takes_a_duration_and_a_guess_gets_a_hint() {
     let node = Node::start(&["--no-engine"]);
-    assert_eq!(node.cli(&["config", "set", "retention.age_s=30d"]).0, 0);
+    let set = || (node.cli(&["config", "set", "retention.age_s=30d"]).0 == 0).then_some(());
+    eventually("the feature level allows settings", set);
     assert_eq!(node.cli(&["config", "get", "retention.age_s"]).1.trim(), "2592000");
     assert_eq!(node.cli(&["config", "set", "retention.jobs=30d"]).0, 2);
+    assert!(node.cli(&["config", "set", "retention.age_s=6m"]).1.contains("could mean months"));
 
     let (code, text) = node.cli(&["serve"]);
     assert!(code == 2 && text.contains("atelierd start") && !text.contains("erase"), "{text}");
+    assert!(!node.cli(&["backup", "start"]).1.contains("atelierd start"));
     let text = text_of(&Command::new(today()).arg("serve").output().unwrap());
     assert!(text.contains("atelierd start") && !text.contains("restore"), "{text}");
 }
@@ -84,7 +88,12 @@ fn a_mistake_in_connecting_is_named_first_and_alone() {
         ["cluster", "init", "other", "--secure", "http://127.0.0.1:1", "--directory", "other"];
     cluster.cli(&other).ok();
     let (grpc, http) = (cluster.grpc(1), cluster.url(1));
-    let (address, by_name) = (grpc.replace("https://", ""), grpc.replace("127.0.0.1", "localhost"));
+    let (address, by_name) = (grpc.replace("https://", ""), grpc.replace("127.0.0.1", "0.0.0.0"));
+
+    let text = text_of(
+        &Command::new(command_line()).args(["--endpoints", &grpc, "status"]).output().unwrap(),
+    );
+    assert!(text.starts_with(&format!("error: {grpc} uses TLS, and no CA")), "{text}");
 
     for (endpoint, ca, cause) in [
         (&address, None, "uses TLS, and no CA certificate was given"),
@@ -108,12 +117,32 @@ fn a_mistake_in_connecting_is_named_first_and_alone() {
 }
 
 #[test]
+fn a_proxy_for_grpc_that_has_no_node_yet_is_no_mistake() {
+    let directory = tempfile::tempdir().unwrap();
+    let [port, node] = [0, 1].map(|_| format!("127.0.0.1:{}", free_ports(1)[0]));
+    let config = format!("listen grpc\n mode http\n bind {port}\n server node {node} proto h2\n");
+    std::fs::write(directory.path().join("haproxy.cfg"), config + " retries 0\n").unwrap();
+    let mut haproxy = Command::new("/usr/sbin/haproxy");
+    let Ok(process) = haproxy.args(["-db", "-f", "haproxy.cfg"]).current_dir(&directory).spawn()
+    else {
+        return skip("HAProxy is missing", "apt-get install haproxy");
+    };
+    let proxy = Node { process, http: String::new(), grpc: port, directory };
+    eventually("it listens", || TcpStream::connect(&proxy.grpc).ok());
+
+    let (code, text) = proxy.cli(&["generate", "a cat", "--timeout", "3s"]);
+    assert!(code != 0 && text.contains("503") && !text.contains("HTTP port"), "{text}");
+}
+
+#[test]
 fn applications_are_told_of_wasted_steps_and_the_wrong_route_and_words_find_a_prompt() {
     let Some(cluster) = Production::start(Model::toy()) else { return };
     let prompt = "a cat on a blue background";
     for (steps, is_warned) in [(16, false), (20, true)] {
-        let id = cluster.submit(1, &json!({ "prompt": prompt, "steps": steps, "width": 64 }));
-        let warnings = cluster.until_job(1, &id, |_| true)["warnings"].to_string();
+        let id = cluster
+            .submit(1, &json!({ "prompt": prompt, "steps": steps, "width": 64, "keep": true }));
+        let warnings =
+            cluster.until_job(1, &id, |job| job["archive"] == "archived")["warnings"].to_string();
         assert_eq!(warnings.contains("steps_on_distilled_model"), is_warned, "{warnings}");
     }
 
@@ -123,7 +152,11 @@ fn applications_are_told_of_wasted_steps_and_the_wrong_route_and_words_find_a_pr
 
     for (query, total) in [("words=BLUE,+cat", 2), ("words=blue+dog", 0), ("search=blue+cat", 0)] {
         assert_eq!(cluster.get(1, &format!("/api/v1/jobs?{query}"))["total"], total, "{query}");
+        let kept = cluster.get(1, &format!("/api/v1/kept?{query}"));
+        assert_eq!(kept["jobs"].as_array().map(Vec::len), Some(total), "{query}");
     }
     let too_many = format!("/api/v1/jobs?words={}", "a+".repeat(33));
-    assert_eq!(cluster.http(1, &cluster.app_key, &too_many, None).0, 400);
+    for path in [&too_many, "/api/v1/jobs?words=,", "/api/v1/kept?words=,"] {
+        assert_eq!(cluster.http(1, &cluster.app_key, path, None).0, 400, "{path}");
+    }
 }

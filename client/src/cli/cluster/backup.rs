@@ -15,6 +15,7 @@ use crate::cli::output::json::backup::kind_of;
 use crate::cli::output::json::cluster::BackupView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note};
+use crate::cli::output::wording::count;
 
 /// The first backup copies every picture; a peer holds no call for longer.
 const PATIENCE_BACKUP: Duration = Duration::from_secs(600);
@@ -68,9 +69,9 @@ pub(super) async fn run(context: &Context, is_full: bool) -> Result<Exit, Failur
 /// Says what it means that a backup lacks pictures; none where it has them all.
 fn lacks(backup: &BackupView) -> Option<String> {
     let missing = backup.missing.filter(|missing| *missing > 0)?;
-    let (node, pictures) = (backup.node, dash(backup.pictures));
+    let (node, images) = (backup.node, count(dash(backup.pictures), "image", "images"));
     Some(format!(
-        "warning: the backup of node {node} lacks {missing} of its {pictures} images, which no \
+        "warning: the backup of node {node} lacks {missing} of its {images}, which no \
          node could supply: a cluster restored from it lists their jobs but cannot serve those \
          images"
     ))

@@ -19,7 +19,7 @@ use crate::cli::output::json::pool::PoolView;
 use crate::cli::output::json::region::RegionsView;
 use crate::cli::output::json::{Body, Document};
 use crate::cli::output::text::{dash, note, toy_notice, wrapped};
-use crate::cli::output::wording::count;
+use crate::cli::output::wording::Wording;
 use crate::cli::pool;
 use crate::cli::quorum::{Voters, to_wire, zone_warning};
 use crate::cli::region;
@@ -217,7 +217,7 @@ fn print(
     if let Some(Counts { queued, leased, terminal }) = &view.jobs {
         note(&format!("jobs: {queued} queued, {leased} running, {terminal} finished"));
     }
-    note(&arithmetic(view));
+    note(&arithmetic(view, Wording::stderr()));
     details.for_each(|line| note(&line));
     if view.peers.iter().any(|peer| peer.member.model.as_deref() == Some(TOY)) {
         note(&toy_notice());
@@ -257,13 +257,13 @@ fn leaderless(voters: &VotersView) -> String {
     )
 }
 
-pub(crate) fn arithmetic(view: &StatusView) -> String {
+pub(crate) fn arithmetic(view: &StatusView, wording: Wording) -> String {
     let VotersView { voters, alive, quorum, tolerates } = view.voters;
     let name = view.cluster.as_ref().map(|name| format!("cluster {name}: ")).unwrap_or_default();
     let features = view.features.filter(|level| *level > 0);
     let features = features.map(|level| format!("; feature level {level}")).unwrap_or_default();
     let left = tolerates.saturating_sub(voters - alive);
-    let voters = count(voters, "voter", "voters");
+    let voters = wording.count(voters, "voter", "voters");
     format!("{name}{alive} of {voters} alive, quorum {quorum}, {left} more may fail{features}")
 }
 

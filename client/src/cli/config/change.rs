@@ -188,6 +188,9 @@ fn read(settings: &Settings, assignment: &Assignment) -> Result<SettingChange, F
             let flag = value.parse().map_err(|_| wrong("true or false".to_owned()))?;
             SettingValue::Flag(flag)
         }
+        Some(Setting { most, unit, .. }) if may_mean_months(value, *most, unit) => {
+            return Err(wrong("a time in s, min, h or d, since m could mean months".to_owned()));
+        }
         Some(Setting { least, most, unit, .. }) => {
             let or_time =
                 if unit_ms(unit).is_some() { ", or a time such as 90s or 30d" } else { "" };
@@ -213,6 +216,11 @@ fn unit_ms(unit: &str) -> Option<u64> {
         "s" => Some(1_000),
         _ => None,
     }
+}
+
+/// Read as minutes, `6m` would delete what was meant to stay for six months.
+fn may_mean_months(text: &str, most: u64, unit: &str) -> bool {
+    text.ends_with('m') && time_in(unit, "30d").is_some_and(|month| month <= most)
 }
 
 /// Converts a time such as `30d` to a setting's unit, if that is exact.

@@ -16,6 +16,13 @@ use crate::cli::failure::{Exit, Failure};
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Enough for the head and an error.
 const RESPONSE_BYTES_MAX: u64 = 512;
+const HTTP_1_REQUEST: &[u8] = b"GET / HTTP/1.0\r\n\r\n";
+/// A client's preface with empty settings. A server's own settings follow. Source: RFC 9113, 3.4.
+const HTTP_2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+/// The type of a settings frame, which is its fourth byte.
+const SETTINGS: u8 = 4;
+/// How a node and nginx refuse a request without TLS.
+const TLS_ONLY: [&str; 2] = [r#""code":"tls""#, "sent to HTTPS port"];
 
 #[derive(Clone, Copy)]
 enum Mistake {
@@ -24,16 +31,18 @@ enum Mistake {
     WrongCa,
     WrongName,
     Expired,
+    OwnExpired,
     NeedlessCa,
 }
 
 /// What rustls says of a failed handshake. The library's errors carry it only as text.
-const HANDSHAKES: [(&str, Mistake); 6] = [
+const HANDSHAKES: [(&str, Mistake); 7] = [
     ("NoApplicationProtocol", Mistake::HttpPort),
     ("UnknownIssuer", Mistake::WrongCa),
     ("BadSignature", Mistake::WrongCa),
     ("certificate not valid for name", Mistake::WrongName),
     ("certificate expired", Mistake::Expired),
+    ("CertificateExpired", Mistake::OwnExpired),
     ("InvalidContentType", Mistake::NeedlessCa),
 ];
 
@@ -62,28 +71,33 @@ async fn each(context: &Context, survey: &Survey) -> Vec<Option<Failure>> {
 
 async fn find(context: &Context, answer: &Answer) -> Option<Mistake> {
     let error = answer.status.as_ref().err()?.to_string();
-    let probed = timeout(PROBE_TIMEOUT, probe(&answer.address)).await;
-    let response = probed.ok().and_then(Result::ok).unwrap_or_default();
-
-    // A port with TLS, whether for gRPC or HTTP, refuses a plain request with this code.
-    let has_tls = response.contains(r#""code":"tls""#);
-    if response.starts_with("HTTP/") && !has_tls {
-        return Some(Mistake::HttpPort);
+    if !context.connection.tls.are_none() {
+        return HANDSHAKES.into_iter().find_map(|(text, it)| error.contains(text).then_some(it));
     }
-    if has_tls && context.connection.tls.are_none() {
+
+    let response = probe(&answer.address, HTTP_1_REQUEST, RESPONSE_BYTES_MAX).await;
+    let response = String::from_utf8_lossy(&response);
+    if TLS_ONLY.iter().any(|text| response.contains(text)) {
         return Some(Mistake::MissingCa);
     }
-    HANDSHAKES.into_iter().find_map(|(text, mistake)| error.contains(text).then_some(mistake))
+
+    // A proxy for gRPC speaks both versions, and may have a node again in a moment.
+    let is_http_1_only = response.starts_with("HTTP/")
+        && probe(&answer.address, HTTP_2_PREFACE, 4).await.last() != Some(&SETTINGS);
+    is_http_1_only.then_some(Mistake::HttpPort)
 }
 
-/// Returns the start of the response to a plain HTTP request.
-async fn probe(endpoint: &str) -> io::Result<String> {
+/// Returns the start of the response to a request without TLS; nothing if there is none.
+async fn probe(endpoint: &str, request: &[u8], bytes_max: u64) -> Vec<u8> {
     let place = endpoint.split_once("://").map_or(endpoint, |(_, place)| place);
-    let mut stream = TcpStream::connect(place.trim_end_matches('/')).await?;
-    stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
-    let mut response = Vec::new();
-    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
-    Ok(String::from_utf8_lossy(&response).into_owned())
+    let exchange = async {
+        let mut stream = TcpStream::connect(place.trim_end_matches('/')).await?;
+        stream.write_all(request).await?;
+        let mut response = Vec::new();
+        stream.take(bytes_max).read_to_end(&mut response).await?;
+        io::Result::Ok(response)
+    };
+    timeout(PROBE_TIMEOUT, exchange).await.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 impl Mistake {
@@ -111,6 +125,10 @@ impl Mistake {
                 "has a certificate that has expired",
                 "issue a new one with `atelier deploy certificate`; a node reloads its files \
                  within seconds",
+            ),
+            Self::OwnExpired => (
+                "refuses this client's certificate, which has expired",
+                "issue a new one with `atelier deploy certificate`",
             ),
             Self::NeedlessCa => (
                 "does not use TLS, but a CA certificate was given",

@@ -100,7 +100,7 @@ async fn until_upgraded(client: &Client) {
     }
 }
 
-/// Kills the worker once a third of the job is done, and notes when another one has the job.
+/// Kills the worker once three eighths of the job are done, and notes when another one has the job.
 fn observe(event: &Event, images: u32, kill: &mut Option<Kill>, peers: &Peers) {
     let Some(node) = event.job.node.filter(|_| event.job.phase == Phase::Leased) else { return };
     if let Some(kill) = kill {
@@ -111,7 +111,7 @@ fn observe(event: &Event, images: u32, kill: &mut Option<Kill>, peers: &Peers) {
     }
 
     let Some(at) = event.progress.as_ref().filter(|at| at.stage == Stage::Denoise) else { return };
-    if 3 * (at.image * at.steps + at.step) >= images * at.steps {
+    if 8 * (at.image * at.steps + at.step) >= 3 * images * at.steps {
         peers.kill(node);
         *kill = Some(Kill { node, image: at.image, step: at.step, at: Instant::now(), gap: None });
     }

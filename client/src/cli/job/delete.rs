@@ -1,8 +1,7 @@
 //! `atelier job delete`: deletes the caller's finished jobs, except kept ones.
 
-use std::fmt::Display;
-
 use std::collections::BTreeSet;
+use std::fmt::Display;
 
 use atelier_client::{ArchiveState, Client, DELETE_JOBS_MAX, DeletedJobs, Error, JobId};
 use futures_util::stream::{self, StreamExt};
@@ -30,8 +29,8 @@ pub(super) async fn run(context: &Context, args: DeleteArgs) -> Result<Exit, Fai
         return verdict(&outcome, true);
     }
     if !args.yes {
-        let jobs = count(ids.len(), "job, with its", "jobs, with their");
-        note(&format!("this permanently deletes up to {jobs} images"));
+        let jobs = count(ids.len(), "job, with its images", "jobs, with their images");
+        note(&format!("this permanently deletes up to {jobs}"));
         confirm(&ids.len().to_string(), "to delete them", "nothing was deleted").await?;
     }
     context.say_on_interrupt("some jobs may have been deleted; it is safe to retry".to_owned());

@@ -233,7 +233,7 @@ pub(crate) async fn report_accepted(
         Ok(job) => {
             job.warnings().iter().for_each(|warning| note(&format!("warning: {warning}")));
             if job.waiting_reason() == Some(WaitingReason::NoWorker) {
-                note(&no_worker(context).await);
+                note(&no_worker(context, &job).await);
             }
         }
         Err(why) => note(&format!("warning: {why}")),

@@ -83,7 +83,7 @@ async fn words(context: &Context, client: &Client, job: JobId) -> Option<String>
     let job = client.job_info(job).await.ok()?;
     let words = match job.waiting_reason()? {
         WaitingReason::Paused => return Some(PAUSED_BY_OPERATOR.to_owned()),
-        WaitingReason::NoWorker => no_worker(context).await,
+        WaitingReason::NoWorker => no_worker(context, &job).await,
         WaitingReason::Unknown => return None,
         reason => format!("{reason}; the job waits, and loses no attempt"),
     };
@@ -94,8 +94,13 @@ async fn words(context: &Context, client: &Client, job: JobId) -> Option<String>
 }
 
 /// Says why a job has no worker: an engine is unfit, or none has started yet.
-pub(super) async fn no_worker(context: &Context) -> String {
-    engine_faults(context).await.unwrap_or_else(|| NO_WORKER.to_owned())
+pub(super) async fn no_worker(context: &Context, job: &JobInfo) -> String {
+    let faults = if needs_engine(job) { engine_faults(context).await } else { None };
+    faults.unwrap_or_else(|| NO_WORKER.to_owned())
+}
+
+fn needs_engine(job: &JobInfo) -> bool {
+    job.pool().is_none() && job.path().is_none()
 }
 
 /// Says why listed jobs wait, once for each reason.
@@ -108,10 +113,12 @@ pub(super) async fn explain_list(context: &Context, client: &Client, jobs: &[Job
         }
     }
 
+    let waits_for_engine =
+        jobs.iter().any(|job| job.waiting_reason().is_some() && needs_engine(job));
     for (reason, count) in counts {
         let cause = match reason {
             WaitingReason::Paused => pause_words(client).await,
-            WaitingReason::NoWorker => engine_faults(context).await,
+            WaitingReason::NoWorker if waits_for_engine => engine_faults(context).await,
             _ => None,
         };
         let cause = cause.unwrap_or_else(|| reason.to_string());

@@ -44,8 +44,8 @@ pub(crate) async fn purge(context: &Context, args: PurgeArgs) -> Result<Exit, Fa
         return report(context, wanted, left, true);
     }
     if wanted > 0 && !args.yes {
-        let jobs = count(wanted, "job; its", "jobs; their");
-        note(&format!("this permanently deletes {jobs} images and errors are deleted too"));
+        let jobs = count(wanted, "job; its images", "jobs; their images");
+        note(&format!("this permanently deletes {jobs} and errors are deleted too"));
         confirm(&wanted.to_string(), "to delete them", "nothing was deleted").await?;
     }
     let author = Author { who: who(), why: args.reason, at_ms: 0 };

@@ -55,10 +55,8 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
     rows.extend((!job.model.is_empty()).then(|| ("model", job.model.clone())));
     rows.extend(info.and_then(JobInfo::pool).map(|pool| ("pool", pool.to_owned())));
     rows.extend(info.and_then(JobInfo::path).map(|path| ("path", path.to_owned())));
-    rows.extend(
-        (archive != ArchiveState::NotKept)
-            .then(|| (wording.name("archive"), wording.kept(archive))),
-    );
+    let is_kept = archive != ArchiveState::NotKept;
+    rows.extend(is_kept.then(|| (wording.name("archive"), wording.kept(archive))));
     rows.extend(job.retry_at_ms.map(|ms| ("retry at", moment(ms))));
     rows.extend(job.deadline_ms.map(|ms| ("deadline", moment(ms))));
     rows.extend(job.max_runtime_s.map(|s| ("max runtime", format!("{s} s"))));
@@ -86,10 +84,8 @@ pub(super) fn table(context: &Context, job: &Job, info: Option<&JobInfo>) -> Res
         rows.extend(loras.map(|lora| ("lora", format!("{}:{}", lora.name, lora.weight))));
     }
     if let Some(workflow) = info.and_then(JobInfo::workflow) {
-        rows.push((
-            "workflow",
-            format!("{} ({})", workflow.request, wording.count(workflow.nodes, "node", "nodes")),
-        ));
+        let nodes = wording.count(workflow.nodes, "node", "nodes");
+        rows.push(("workflow", format!("{} ({nodes})", workflow.request)));
         rows.push(("prompt", dash(Some(workflow.summary).filter(|text| !text.is_empty()))));
         rows.extend(workflow.inputs.into_iter().map(|name| ("input", name)));
     }

@@ -16,6 +16,9 @@ pub(crate) struct Wording {
 }
 
 impl Wording {
+    #[cfg(test)]
+    pub(crate) const PIPE: Self = Self { is_terminal: false };
+
     pub(crate) fn stdout() -> Self {
         Self { is_terminal: std::io::stdout().is_terminal() }
     }

@@ -68,7 +68,10 @@ fn heading(snapshot: &Snapshot<'_>, view: &StatusView) -> Vec<String> {
         ),
         None => "per second: - accepted, - finished, - log entries".to_owned(),
     };
-    [status::arithmetic(view), log, jobs, rates].iter().map(|line| plain(line)).collect()
+    [status::arithmetic(view, Wording::stdout()), log, jobs, rates]
+        .iter()
+        .map(|line| plain(line))
+        .collect()
 }
 
 fn jobs(queue: &QueueStats) -> String {
@@ -114,7 +117,7 @@ fn members(snapshot: &Snapshot<'_>) -> String {
         0 => String::new(),
         more => {
             let all = Vec::from_iter(ephemeral.iter().copied().map(MemberView::new));
-            format!("\nand {more} more; {}", summary::line(&all))
+            format!("\nand {more} more; {}", summary::line(&all, Wording::stdout()))
         }
     };
     let shown = permanent.into_iter().chain(ephemeral.into_iter().take(EPHEMERAL_MAX));

@@ -14,6 +14,7 @@ use crate::cli::output::json::Body;
 use crate::cli::output::json::fleet::WorkerView;
 use crate::cli::output::json::member::MemberView;
 use crate::cli::output::text::{dash, note};
+use crate::cli::output::wording::Wording;
 use crate::cli::pool;
 use args::WorkerCommand;
 
@@ -39,7 +40,7 @@ async fn list(context: &Context, reader: Reader) -> Result<Exit, Failure> {
     let members = Vec::from_iter(workers.iter().map(|it| MemberView::new(&it.member)));
     note(&match members.is_empty() {
         true => "no ephemeral worker has joined; see `atelier worker token --help`".to_owned(),
-        false => summary::line(&members),
+        false => summary::line(&members, Wording::stderr()),
     });
 
     if workers

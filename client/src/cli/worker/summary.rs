@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::cli::output::json::member::MemberView;
 use crate::cli::output::text::{dash, joined};
+use crate::cli::output::wording::Wording;
 
 /// A table of members lists this many ephemeral workers; more are replaced by one line.
 const LISTED_MAX: usize = 16;
@@ -18,13 +19,16 @@ pub(crate) fn take<T>(rows: &mut Vec<T>, member: impl Fn(&T) -> &MemberView) -> 
     if workers.len() <= LISTED_MAX {
         return None;
     }
-    let line = format!("{}\n`atelier worker list` lists them", line(workers));
+    let line = format!("{}\n`atelier worker list` lists them", line(workers, Wording::stderr()));
     rows.retain(|row| !member(row).ephemeral);
     Some(line)
 }
 
 /// Counts workers by state, and their slots.
-pub(crate) fn line<'a>(workers: impl IntoIterator<Item = &'a MemberView>) -> String {
+pub(crate) fn line<'a>(
+    workers: impl IntoIterator<Item = &'a MemberView>,
+    wording: Wording,
+) -> String {
     let (mut states, mut jobs, mut slots) = (BTreeMap::<_, usize>::new(), 0, 0);
     let mut in_advance = 0;
     for worker in workers {
@@ -35,7 +39,8 @@ pub(crate) fn line<'a>(workers: impl IntoIterator<Item = &'a MemberView>) -> Str
     }
     let states = joined(states.iter().map(|(state, count)| format!("{count} {state}")));
     let line = format!("ephemeral workers: {}; {jobs} of {slots} slots in use", dash(states));
-    if in_advance == 0 { line } else { format!("{line}, {in_advance} assigned in advance") }
+    let verb = wording.choose("assigned", "leased");
+    if in_advance == 0 { line } else { format!("{line}, {in_advance} {verb} in advance") }
 }
 
 pub(super) fn state(worker: &MemberView) -> &'static str {
@@ -90,8 +95,8 @@ mod tests {
     fn a_lease_beyond_a_workers_slots_is_named_as_one_in_advance() {
         let mut worker = MemberView::stranger("", Some(4));
         (worker.slots, worker.leases) = (Some(1), Some(2));
-        let expected = "ephemeral workers: 1 up; 1 of 1 slots in use, 1 assigned in advance";
-        assert_eq!(line([&worker]), expected);
+        let expected = "ephemeral workers: 1 up; 1 of 1 slots in use, 1 leased in advance";
+        assert_eq!(line([&worker], Wording::PIPE), expected);
     }
 
     #[test]

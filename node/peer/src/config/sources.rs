@@ -303,12 +303,12 @@ fn unknown(key: &str, noun: &str, known: impl Iterator<Item = String>, origin: &
 
     let hint = match meant.len() {
         _ if is_cluster_setting(key) => {
-            "cluster settings are changed with `atelier config set`".to_owned()
+            "; cluster settings are changed with `atelier config set`".to_owned()
         }
-        1..=MEANT_MAX => format!("did you mean {}?", meant.join(" or ")),
-        _ => "`atelierd start --print-config` lists the keys".to_owned(),
+        1..=MEANT_MAX => format!("; did you mean {}?", meant.join(" or ")),
+        _ => String::new(),
     };
-    let text = format!("unknown {noun}; {hint}");
+    let text = format!("unknown {noun}{hint}");
     Fault { key: key.to_owned(), text, origin: origin.to_owned() }
 }
 
@@ -342,12 +342,12 @@ mod tests {
         for (text, expected) in [
             ("model = '/srv/model'", "did you mean engine.model?"),
             ("[retention]\nage_s = 60", "atelier config set"),
-            ("[jobs]\nattempts_max = 2", "atelier config set"),
-            ("[server]\nport = 1", "--print-config"),
+            ("[jobs]\ndeadline_s = 2", "atelier config set"),
+            ("[server]\nport = 1", "unknown table"),
         ] {
             let sources = Sources { file: Some(("f".into(), text.into())), ..Sources::default() };
             let faults = apply_all(&mut Config::default(), &sources);
-            assert!(faults[0].text.contains(expected), "{text}: {faults:?}");
+            assert!(faults[0].text.trim_end_matches('`').ends_with(expected), "{text}: {faults:?}");
         }
     }
 

@@ -30,7 +30,7 @@ const FOR_TENANTS: &str = "Submit SubmitBatch Await GetJob ListJobs CancelJob Re
     /prompt /queue /history /interrupt /view /upload/image /object_info /models /system_stats /ws \
     /upload/mask /jobs /free /embeddings /extensions /features \
     /sdapi/ /internal/ /controlnet/ /api/v1/kept SearchJobs ListKeptJobs DeleteJobs \
-    /api/v1/workflows /api/v1/inputs SubmitWorkflow PutInput ImportParameters /api/v1/parameters \
+    /mcp /api/v1/workflows /api/v1/inputs SubmitWorkflow PutInput ImportParameters /api/v1/parameters \
     /api/v1/webhooks/secret GetWebhookSecret RedeliverWebhook";
 /// What every role may read.
 const FOR_ALL: &str = "/api/v1/usage GetUsage /api/v1/pools ListPools \
