@@ -8,6 +8,7 @@ import re
 import shutil
 import ssl
 import subprocess
+import time
 from pathlib import Path
 
 import httpx
@@ -109,8 +110,8 @@ def test_progress_rises_and_names_the_job(cluster, agent, tag):
 
     values, messages = zip(*result["progress"], strict=True)
     assert list(values) == sorted(set(values)) and all(job.id in it for it in messages)
-    assert any(re.search(r"running, step \d+ of 30", it) for it in messages)
-    assert "warning: 30 steps were run" in text_of(result)
+    assert set(re.findall(r"running, step \d+ of (\d+)", " ".join(messages))) == {"30"}
+    assert "warning: the job has 30 steps" in text_of(result)
 
 
 def test_a_job_that_outlasts_its_call_is_fetched_by_its_tenant_alone(cluster, tool, http, tag):
@@ -126,16 +127,47 @@ def test_a_job_that_outlasts_its_call_is_fetched_by_its_tenant_alone(cluster, to
     assert tool("get_image", key=stranger, job_id=job_id)["isError"]
 
 
-def test_a_disconnect_cancels_the_job(cluster, http, tag):
+def test_a_resent_call_does_not_wait_again(cluster, post, tag):
+    call = {"name": "generate_image", "arguments": {"prompt": tag, "wait_s": 8, **SMALL}}
+    call["_meta"] = {**META, "progressToken": 1}
+    with cluster.paused():
+        _, resent = [post("tools/call", {"idempotency-key": tag}, **call).text for _ in range(2)]
+    assert resent.count("notifications/progress") == 1 and "not ready" in resent
+    assert len(cluster.jobs(tag)) == 1
+
+
+def stream(cluster, http, url, tag):
     params = {"name": "generate_image", "arguments": {"prompt": tag}}
     params["_meta"] = {**META, "progressToken": 1}
     message = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
     headers = {"mcp-protocol-version": MODERN, "mcp-method": "tools/call"}
     headers |= {"mcp-name": "generate_image", "authorization": f"Bearer {cluster.key}"}
+    return http.stream("POST", f"{url}/mcp", json=message, headers=headers)
+
+
+def test_a_stream_that_is_closed_because_its_node_froze_cancels_nothing(cluster, http, tool, tag):
     with cluster.paused():
-        with http.stream("POST", f"{cluster.proxy}/mcp", json=message, headers=headers) as response:
+        with stream(cluster, http, cluster.http[1], tag) as response:
+            lines = response.iter_lines()
+            assert next(lines) == "event: message"
+            cluster.command("freeze", "2")
+            time.sleep(16)
+        cluster.command("thaw", "2")
+        # A node waits 3 s before it cancels.
+        time.sleep(8)
+    [job] = cluster.jobs(tag)
+    assert not tool("get_image", job_id=job.id, wait_s=100)["isError"]
+
+
+def test_a_disconnect_cancels_the_job(cluster, http, tool, tag):
+    with cluster.paused():
+        with stream(cluster, http, cluster.proxy, tag) as response:
             assert next(response.iter_lines()) == "event: message"
         eventually(lambda: cluster.jobs(tag)[0].phase == "cancelled")
+
+    [job] = cluster.jobs(tag)
+    result = tool("get_image", job_id=job.id)
+    assert result["isError"] and text_of(result).endswith(f"job_id: {job.id}")
 
 
 def test_what_the_agent_can_correct_is_a_tool_error(cluster, tool):
@@ -180,3 +212,5 @@ def test_the_transport_follows_the_specification(cluster, http, post):
     assert http.post(url, json=notification).status_code == 401
     assert http.get(url, headers=key).status_code == 405
     assert post("tools/list", {"origin": "https://elsewhere.example"}).status_code == 403
+    rebound = {"host": "elsewhere.example", "origin": "https://elsewhere.example"}
+    assert post("tools/list", rebound).status_code == 403

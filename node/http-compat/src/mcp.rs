@@ -87,7 +87,7 @@ async fn call_tool(
     };
     let mut call = match started.await {
         Ok(call) => call,
-        Err(problem) => return failed(&envelope, problem),
+        Err(problem) => return failed(&envelope, problem, None),
     };
 
     let Some(token) = envelope.progress_token().cloned() else {
@@ -96,24 +96,29 @@ async fn call_tool(
             match call.next().await {
                 Ok(Update::Progress(_)) => {}
                 Ok(Update::Result(result)) => return Ok(ok(&envelope.result(result))),
-                Err(problem) => return failed(&envelope, problem),
+                Err(problem) => return failed(&envelope, problem, Some(call.job_id())),
             }
         }
     };
 
+    call.note_streamed();
     let caller = caller();
     let next = move |state: Option<(Call, Envelope, Value)>| {
         CALLER.scope(caller.clone(), async move {
             let (mut call, envelope, token) = state?;
             let result = match call.next().await {
                 Ok(Update::Progress(mut params)) => {
+                    call.note_streamed();
                     params["progressToken"] = token.clone();
                     let method = "notifications/progress";
                     let message = json!({ "jsonrpc": "2.0", "method": method, "params": params });
                     return Some((sse::event("message", &message), Some((call, envelope, token))));
                 }
                 Ok(Update::Result(result)) => result,
-                Err(problem) => call.error_with_job(&problem),
+                Err(problem) if problem.code == "unavailable" => {
+                    call::tool_error("The job continues. Call get_image.", Some(call.job_id()))
+                }
+                Err(problem) => call::tool_error(&problem.message, Some(call.job_id())),
             };
             Some((sse::event("message", &envelope.result(result)), None))
         })
@@ -122,9 +127,10 @@ async fn call_tool(
 }
 
 /// Reports a failure to the agent, unless a proxy may find a node that can serve the request.
-fn failed(envelope: &Envelope, problem: Problem) -> Result<Response, Problem> {
-    match problem.code {
-        "unavailable" => Err(problem),
-        _ => Ok(ok(&envelope.result(call::tool_error(&problem.message)))),
+fn failed(envelope: &Envelope, problem: Problem, job: Option<&str>) -> Result<Response, Problem> {
+    match (problem.code, job) {
+        ("unavailable", None) => Err(problem),
+        ("unavailable", Some(job)) => Err(problem.about(job, 0)),
+        _ => Ok(ok(&envelope.result(call::tool_error(&problem.message, job)))),
     }
 }

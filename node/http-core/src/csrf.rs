@@ -31,7 +31,7 @@ const PRIVATE: [&str; 4] = [".localhost", ".local", ".home.arpa", ".internal"];
 /// The routes that return a secret. Some browsers let a page send a program's `User-Agent`.
 const SECRETS: [&str; 1] = ["GET /api/v1/webhooks/secret"];
 /// Besides ComfyUI's routes and admin actions, what a key that a proxy has added must not allow.
-const DANGEROUS: [&str; 2] = ["POST /api/v1/workflows", "POST /api/v1/jobs/delete"];
+const DANGEROUS: [&str; 3] = ["POST /api/v1/workflows", "POST /api/v1/jobs/delete", "POST /mcp"];
 
 /// Returns the refusal of a request that a foreign page may have sent. `has_key` says whether it
 /// has a key or a signature, which the caller must still verify.

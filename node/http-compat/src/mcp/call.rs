@@ -20,6 +20,8 @@ use tonic::Code;
 const PREVIEW_SIDE: u32 = 512;
 /// Each notification must raise the progress, also while the job waits or repeats steps.
 const PROGRESS_TICK: f64 = 1.0 / 4_096.0;
+/// A job has an event every 5 s, and the generated proxies close a silent stream after 20 s.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 pub(super) struct Call {
     http: HttpState,
@@ -27,9 +29,12 @@ pub(super) struct Call {
     source: Source,
     /// Whether a client that disconnects cancels a new job.
     cancels: bool,
-    deadline: Duration,
+    started: Duration,
+    wait: Duration,
     watch: Watch,
     progress: f64,
+    /// When the client was last sent something, if the response is a stream.
+    streamed: Option<Duration>,
 }
 
 struct Watch {
@@ -53,18 +58,42 @@ impl Call {
         Order { job: source, wait }: Order,
         cancels: bool,
     ) -> Result<Call, Problem> {
-        let deadline = http.gateway.clock().now() + wait;
+        let started = http.gateway.clock().now();
         let watch = Watch::open(&http, &request, &source, cancels).await?;
-        Ok(Call { http, request, source, cancels, deadline, watch, progress: 0.0 })
+        Ok(Call {
+            http,
+            request,
+            source,
+            cancels,
+            started,
+            wait,
+            watch,
+            progress: 0.0,
+            streamed: None,
+        })
     }
 
     /// Waits for the next update. A result or an error is the last one.
     pub(super) async fn next(&mut self) -> Result<Update, Problem> {
         let update = self.advance().await;
+        self.excuse_silence();
         if !matches!(update, Ok(Update::Progress(_))) {
             self.watch.waiter.told();
         }
         update
+    }
+
+    /// Notes that a part of a stream is being sent.
+    pub(super) fn note_streamed(&mut self) {
+        self.streamed = Some(self.http.gateway.clock().now());
+    }
+
+    /// After this node has been silent, a disconnect may be a proxy's, and so cancels nothing.
+    fn excuse_silence(&mut self) {
+        let now = self.http.gateway.clock().now();
+        if self.streamed.is_some_and(|at| now.saturating_sub(at) > SILENCE_MAX) {
+            self.watch.waiter.told();
+        }
     }
 
     async fn advance(&mut self) -> Result<Update, Problem> {
@@ -73,7 +102,7 @@ impl Call {
             let event = match &self.watch.job {
                 None => self.watch.events.next().await,
                 Some(job) => {
-                    let left = self.deadline.saturating_sub(gateway.clock().now());
+                    let left = self.wait.saturating_sub(self.waited(job));
                     let event = gateway.clock().timeout(left, self.watch.events.next()).await;
                     let Some(event) = event.filter(|_| !left.is_zero()) else {
                         return Ok(Update::Result(not_ready(job)));
@@ -103,6 +132,8 @@ impl Call {
             if gateway.jobs.is_called_off(&job) && matches!(self.source, Source::New(_)) {
                 self.watch =
                     Watch::open(&self.http, &self.request, &self.source, self.cancels).await?;
+            } else if job.phase() == wire::Phase::Cancelled {
+                return Ok(Update::Result(tool_error("The job was cancelled.", Some(&job.job_id))));
             } else if is_terminal(job.phase()) {
                 return self.image(succeeded(&self.http, job)?).await.map(Update::Result);
             } else {
@@ -111,8 +142,19 @@ impl Call {
         }
     }
 
+    /// A call that a proxy has resent has waited since its job was accepted.
+    fn waited(&self, job: &wire::Job) -> Duration {
+        let clock = self.http.gateway.clock();
+        let here = clock.now().saturating_sub(self.started);
+        if !self.watch.accepted.duplicate || !matches!(self.source, Source::New(_)) {
+            return here;
+        }
+        here.max(Duration::from_millis(clock.wall_ms().saturating_sub(job.submitted_ms)))
+    }
+
     fn note_progress(&mut self, job: wire::Job, progress: Option<wire::Progress>) -> Value {
-        let at = progress.filter(|it| it.token == job.token && it.step > 0);
+        let at =
+            progress.filter(|it| it.token == job.token && it.stage == "denoise" && it.step > 0);
         let step = at.as_ref().map_or(0, |it| it.step);
         self.progress = (self.progress + PROGRESS_TICK).max(step.into());
 
@@ -130,7 +172,7 @@ impl Call {
     async fn image(&mut self, job: wire::Job) -> Result<Value, Problem> {
         let (http, id) = (&self.http, &job.job_id);
         let first = job.artifacts.first().filter(|it| it.media_type.starts_with("image/"));
-        let Some(first) = first else { return Ok(tool_error(&format!("Job {id} has no image."))) };
+        let Some(first) = first else { return Ok(tool_error("The job has no image.", Some(id))) };
         if let Some(open) = &self.request.open {
             http.take_room(open, first.bytes).await?;
         }
@@ -140,7 +182,10 @@ impl Call {
         http.note_link();
         let path = format!("/api/v1/jobs/{id}/images/0");
         let url = self.request.base() + &http.links(&self.request.identity).signed(&path, "");
-        let mut text = format!("Full image: {url}\njob_id: {id}\nseed: {}", picture_of(&job).seed);
+        let mut text = format!("Full image: {url}\njob_id: {id}");
+        if job.parameters.is_some() {
+            text += &format!("\nseed: {}", picture_of(&job).seed);
+        }
         text.extend(job.warnings.iter().map(|it| format!("\nwarning: {}", it.message)));
 
         let image =
@@ -148,9 +193,14 @@ impl Call {
         Ok(json!({ "content": [{ "type": "text", "text": text }, image], "isError": false }))
     }
 
-    /// Reports a failure after the response has begun, when no proxy can resend the request.
-    pub(super) fn error_with_job(&self, problem: &Problem) -> Value {
-        tool_error(&format!("{}\njob_id: {}", problem.message, self.watch.accepted.job_id))
+    pub(super) fn job_id(&self) -> &str {
+        &self.watch.accepted.job_id
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        self.excuse_silence();
     }
 }
 
@@ -183,7 +233,9 @@ impl Watch {
     }
 }
 
-pub(super) fn tool_error(text: &str) -> Value {
+/// The job is named because it may continue, or may have succeeded.
+pub(super) fn tool_error(cause: &str, job: Option<&str>) -> Value {
+    let text = job.map_or(cause.to_owned(), |id| format!("{cause}\njob_id: {id}"));
     json!({ "content": [{ "type": "text", "text": text }], "isError": true })
 }
 

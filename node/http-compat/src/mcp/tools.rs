@@ -4,7 +4,7 @@ use crate::HttpState;
 use crate::error::Problem;
 use crate::fields::Fields;
 use crate::request::HttpRequest;
-use crate::schema::{Schema, at_least, range, string};
+use crate::schema::{Schema, at_least, parameter, range, string};
 use atelier_api::{GenerateRequest, Interface};
 use atelier_http_core::body::Body;
 use atelier_http_core::request_bodies;
@@ -20,11 +20,11 @@ request_bodies! {
         /// Describes the image, in any language
         prompt: String = string().required(),
         /// In pixels; by default the model's own
-        width: u32,
+        width: u32 = parameter("width"),
         /// In pixels; by default the model's own
-        height: u32,
+        height: u32 = parameter("height"),
         /// Denoising steps; the default is usually best
-        steps: u32,
+        steps: u32 = parameter("steps"),
         /// The same seed and prompt give the same image; by default random
         seed: Value = at_least(-1),
         /// A pool or a model version; leave it out for the cluster's model
@@ -40,7 +40,9 @@ request_bodies! {
 }
 
 fn wait_schema() -> Schema {
-    range(0, WAIT_S_MAX).or(WAIT_S).about("Seconds to wait for the image")
+    range(0, WAIT_S_MAX)
+        .or(WAIT_S)
+        .about("Seconds to wait. Above 50, your client may give up, which cancels a new job")
 }
 
 #[derive(Clone, Copy)]

@@ -1,7 +1,7 @@
 //! Runs the production layout behind nginx, for tests that are not written in Rust.
 //!
 //! It prints its URLs and keys as one line of JSON. It then reads a command from each line of standard
-//! input, and responds with one line: `["kill", NODE]`, `["stop", NODE]`, `["start", NODE]` or
+//! input, and responds with one line: `["kill", NODE]`, or the same with `stop`, `start`, `freeze` or `thaw`, or
 //! `["cli", ARGUMENT...]`. `"storage"` in place of a node kills or starts MinIO. `["pool"]` adds a pool with
 //! one ComfyUI server. At the end of the input, it stops its processes and deletes its files.
 
@@ -55,6 +55,8 @@ fn run(cluster: &mut Production, command: &[&str]) -> Value {
         ["kill", "storage"] => cluster.minio.kill(),
         ["start", "storage"] => cluster.minio.restart(),
         ["kill", node] => cluster.kill(&[id(node)]),
+        ["freeze", node] => cluster.signal(id(node), Signal::STOP),
+        ["thaw", node] => cluster.signal(id(node), Signal::CONT),
         ["stop", node] => cluster.stop(id(node)),
         ["start", node] => {
             cluster.start_with_model(id(node));
