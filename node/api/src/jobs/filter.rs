@@ -70,7 +70,8 @@ impl JobFilter {
     }
 
     /// Applies the search alone, to a job that may no longer be in the state.
-    pub(crate) fn matches_prompt_of(&self, job: &wire::Job) -> bool {
+    #[must_use]
+    pub fn matches_prompt_of(&self, job: &wire::Job) -> bool {
         self.texts.is_empty()
             || match &job.parameters {
                 Some(wire::job::Parameters::TextToImage(image)) => self.is_in(&image.prompt),

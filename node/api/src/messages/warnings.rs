@@ -76,7 +76,7 @@ crate::message_catalog! {
         "guidance was applied, but this model is distilled: it takes twice as long and usually \
          spoils the image; leave guidance out";
     pub(crate) steps_on_distilled_model(steps, usual) =
-        "{steps} steps were run, but this model is distilled for {usual}: more take longer and \
+        "the job has {steps} steps, but this model is distilled for {usual}: more take longer and \
          rarely improve the image; set the steps to {usual}";
     pub(crate) guidance_scale_ignored() =
         "guidance_scale was ignored: it must be positive, and needs a model that uses guidance";

@@ -37,6 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "search",
                 string().about("Only jobs whose prompt or summary has this text, in any case"),
             )
+            .query("words", string().about("As search, for each of up to 32 words in any order"))
             .allows_stale()
     };
     let phases = choice(&["queued", "running", "leased", "succeeded", "failed", "cancelled"]);
@@ -46,7 +47,6 @@ pub(super) fn routes() -> Vec<Route> {
             .named("listJobs", "Lists jobs, newest first")
             .query("limit", range(0, 1_000).about("Jobs per page; by default, or if 0, 100"))
             .query("phase", array(phases).about("Comma-separated or repeated; leased is running"))
-            .query("words", string().about("As search, for each of up to 32 words in any order"))
             .query("node", node.about("Only jobs that this node runs or ran last"))
             .query(
                 "count",
@@ -85,11 +85,13 @@ async fn jobs(State(http): State<HttpState>, call: HttpRequest, query: Query) ->
 }
 
 async fn kept(State(http): State<HttpState>, call: HttpRequest, query: Query) -> Answer {
+    let by_words = JobFilter::default().with_words(&words(&query)?);
     let (context, limit) = (call.read_context(&query), query.number("limit"));
     let (after, search) = (filled(query.get("after")), filled(query.get("search")));
     let purged = query.says("purged");
     let mut page =
         http.gateway.archive.search_kept_jobs(&context, limit, after, purged, search).await?;
+    page.jobs.retain(|job| by_words.matches_prompt_of(job));
     if let Some(tenant) = filled(query.get("tenant")) {
         page.jobs.retain(|job| job.tenant == tenant);
     }
@@ -114,6 +116,7 @@ fn words(query: &Query) -> Result<Vec<&str>, Problem> {
     let words = query.all("words").flat_map(|text| text.split(is_separator));
     let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
     match words.len() {
+        0 if filled(query.get("words")).is_some() => Err(invalid("words", "expected a word")),
         0..=WORDS_MAX => Ok(words),
         _ => Err(invalid("words", "expected at most 32; use search for a whole prompt")),
     }

@@ -163,7 +163,7 @@ responses! {
         /// The image without parameters; valid on any node, and signed for one hour if the request has an API key
         artifact_url: String = links.public(&format!("/api/v1/artifacts/{}", artifact.digest)),
     } optional {
-        /// Its name in the bucket, below storage.url. Present when an archived job is read by its id or listed as kept, unless the bucket cannot be read
+        /// Its name in the bucket, below storage.url. Present when a job in object storage is read by its id or listed as kept, unless the bucket cannot be read
         object: String = job.objects.get(index as usize).cloned(),
     };
 
