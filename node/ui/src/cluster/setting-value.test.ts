@@ -11,8 +11,8 @@ it("a duration is shown in its largest exact unit", () => {
 });
 
 it("a duration is read exactly or not at all", () => {
-  const read = ["30d", " 90 ", "2 h", "1500ms", "1.5h", "", "1w"].map((it) =>
-    parseDuration(it, "s"),
+  const read = ["30d", " 90s ", "2 h", "5min", "0", "1500ms", "1.5h", "", "1w", "90", "6m"].map(
+    (it) => parseDuration(it, "s"),
   );
-  expect(read).toEqual([2_592_000, 90, 7_200, null, null, null, null]);
+  expect(read).toEqual([2_592_000, 90, 7_200, 300, 0, null, null, null, null, null, null]);
 });

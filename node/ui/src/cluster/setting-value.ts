@@ -2,7 +2,13 @@
 
 import { exactDuration } from "../gallery/duration";
 
-const UNIT_MS: Record<string, number> = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000, ms: 1 };
+const UNIT_MS: Record<string, number> = {
+  d: 86_400_000,
+  h: 3_600_000,
+  min: 60_000,
+  s: 1_000,
+  ms: 1,
+};
 
 export function isDuration(unit: string): boolean {
   return unit === "s" || unit === "ms";
@@ -21,9 +27,14 @@ export function abbreviated(value: number, unit: string): string {
   return ms === 0 ? "0" : `${ms / size}${name}`;
 }
 
-/** Reads "30d", or a number in the setting's own unit. Null if that is no whole number of them. */
+/**
+ * Reads "30d" in a setting's unit; null if that is no whole number. "90" and "6m" are refused,
+ * since days or months may be meant.
+ */
 export function parseDuration(text: string, unit: string): number | null {
-  const [, number, typedUnit] = text.trim().match(/^(\d+)\s*(d|h|m|s|ms|)$/) ?? [];
-  const value = (Number(number) * (UNIT_MS[typedUnit || unit] ?? 1)) / (UNIT_MS[unit] ?? 1);
+  if (text.trim() === "0") return 0;
+
+  const [, number, typedUnit = ""] = text.trim().match(/^(\d+)\s*(d|h|min|s|ms)$/) ?? [];
+  const value = (Number(number) * (UNIT_MS[typedUnit] ?? 1)) / (UNIT_MS[unit] ?? 1);
   return Number.isSafeInteger(value) ? value : null;
 }

@@ -35,7 +35,7 @@ export function OrderForm() {
   // The faults were those of values that have been replaced.
   useEffect(() => setFaults({}), [fillings.value]);
 
-  const submit = async () => {
+  const submit = async (warnings: string[] = []) => {
     await imagesSettled();
     const read = readForm(form.value);
     setFaults(read.faults);
@@ -43,7 +43,7 @@ export function OrderForm() {
     offer.value = null;
     const first = Object.keys(read.faults)[0];
     if (first) return focusField(first);
-    reuseWarnings.value = [];
+    reuseWarnings.value = warnings;
     rememberPrompt(form.value.prompt);
     showNewResults();
     await generate(read.order, source.value, controlImageInUse());
@@ -51,7 +51,8 @@ export function OrderForm() {
   useEffect(() => {
     if (!isSubmitWanted.value) return;
     isSubmitWanted.value = false;
-    void submit();
+    // Nobody has had the time to read them.
+    void submit(reuseWarnings.value);
   }, [isSubmitWanted.value]);
   useShortcuts(submit);
 

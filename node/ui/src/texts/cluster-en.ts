@@ -64,7 +64,7 @@ export const clusterEn = {
   nodesDownFix: "Check the machine, its network and `atelierd`.",
   consequences: (count: number) => `Details and consequences (${count})`,
   settingsCommon: "Common",
-  settingDurationHint: "with the unit d, h, m, s or ms",
+  settingDurationHint: "with the unit d, h, min, s or ms",
   tabKeys: "Keys",
   tabSettings: "Settings",
   pageForbidden: (role: string, needed: string) =>

@@ -65,7 +65,7 @@ export const clusterZh: typeof clusterEn = {
   nodesDownFix: "请检查该机器、它的网络和 `atelierd`。",
   consequences: (count) => `详情与影响（${count}）`,
   settingsCommon: "常用",
-  settingDurationHint: "单位可用 d、h、m、s 或 ms",
+  settingDurationHint: "须带单位 d、h、min、s 或 ms",
   tabKeys: "密钥",
   tabSettings: "设置",
   pageForbidden: (role, needed) =>

@@ -60,7 +60,7 @@ const settings: Record<string, string> = {
   "regions.failback_s": "主区域须持续健康多久才自动切回；每次再度故障后加倍",
   "regions.vote_move_s": "投票成员失去响应多久后，把投票权移给同区域的学习者；0：从不",
   "retention.age_s": "任务结束后保留记录的时间",
-  "retention.jobs": "保留多少个已结束的任务；超出此数或超过 1 GiB 时，最旧的会被清除",
+  "retention.jobs": "保留多少个已结束的任务；超出此数或超过 1 GiB 时，先清除已取消的任务，再清除任务最多的租户的任务",
   "scaling.drain_s": "扩缩容信号按在此时间内完成积压任务来计算所需槽位",
   "stars.tenant_jobs_max": "没有对象存储时，一个租户最多可保留多少个任务；0：不允许",
   "stars.tenant_mb_max": "没有对象存储时，一个租户保留任务的结果总大小；0：不允许",

@@ -30,7 +30,9 @@ export async function reuseParameters(tile: Tile): Promise<void> {
 
 /** Generates with an image's parameters and a random seed. */
 export async function vary(tile: Tile): Promise<void> {
-  if (await fillFrom(tile, { seed: "" })) isSubmitWanted.value = true;
+  const isFilled = await fillFrom(tile, { seed: "" });
+  // The user may have gone to another page meanwhile.
+  isSubmitWanted.value = isFilled && ["", "#/"].includes(location.hash);
 }
 
 /** Makes an image the input, with its own prompt and a random seed, and opens the mask painter. */

@@ -78,7 +78,7 @@ export const findings: Record<string, string> = {
   check_image_store: "图片存储",
   image_store_used: "已用 {used_mb} MB，上限 {limit_mb} MB",
   fix_image_store_full:
-    "此节点正在拒绝新任务：请调高 jobs.image_store_mb_max、缩短任务保留时间，或检查保留的结果是否正常复制到对象存储",
+    "此节点正在拒绝新任务：请调高 jobs.image_store_mb_max、让任务更早过期，或检查保留的结果是否正常复制到对象存储",
   disk_free: "剩余 {gib} GiB",
   disk_unreadable: "无法获知剩余空间：{reason}",
   disk_at_reserve: "该节点不再存储图片，因为磁盘的剩余空间已为日志预留",
