@@ -180,7 +180,7 @@ def test_what_the_agent_can_correct_is_a_tool_error(cluster, tool):
         (tool("generate_image", prompt="a cat", seed=-2), "seed"),
         (tool("generate_image", prompt="a cat", style="vivid"), "style"),
         (tool("generate_image", prompt="a cat", model="dall-e-3"), "dall-e-3"),
-        (tool("get_image", job_id="cat"), "cat"),
+        (tool("get_image", job_id="cat"), "job_id: expected"),
         (tool("get_image", job_id="0" * 26, wait_s=601), "wait_s"),
     ]:
         assert result["isError"] and expected in text_of(result), result

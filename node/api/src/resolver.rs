@@ -13,7 +13,7 @@ use crate::gateway::Common;
 use crate::input_images::{Inputs, MaskRules, Uploader};
 use crate::models::{Models, options};
 use crate::replica::Replica;
-use crate::{GenerateRequest, RequestContext};
+use crate::{GenerateRequest, Interface, RequestContext};
 use atelier_engine::text_to_image::input_images;
 use atelier_ports::Entropy;
 use atelier_proto::client::v1 as wire;
@@ -124,7 +124,10 @@ impl Resolver {
             let defaults = self.models.model_defaults().await;
             request.fill_size(defaults.width, defaults.height, defaults.steps);
         }
-        request.job.warnings.extend(self.models.too_many_steps(&request.image).await);
+        // The Python client raises a warning as an exception if a program asks it to.
+        if request.interface != Interface::Native {
+            request.job.warnings.extend(self.models.too_many_steps(&request.image).await);
+        }
         request.fill_guidance(
             state.features() >= features::INPUT_IMAGES && self.models.model_is_guided(),
         );

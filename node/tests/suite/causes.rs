@@ -139,11 +139,15 @@ fn applications_are_told_of_wasted_steps_and_the_wrong_route_and_words_find_a_pr
     let Some(cluster) = Production::start(Model::toy()) else { return };
     let prompt = "a cat on a blue background";
     for (steps, is_warned) in [(16, false), (20, true)] {
-        let id = cluster
-            .submit(1, &json!({ "prompt": prompt, "steps": steps, "width": 64, "keep": true }));
-        let warnings =
-            cluster.until_job(1, &id, |job| job["archive"] == "archived")["warnings"].to_string();
-        assert_eq!(warnings.contains("steps_on_distilled_model"), is_warned, "{warnings}");
+        let body = json!({ "prompt": "a dog", "steps": steps, "width": 64, "height": 64 });
+        assert_eq!(cluster.http(1, &cluster.app_key, "/sdapi/v1/txt2img", Some(&body)).0, 200);
+        let job = cluster.get(1, "/api/v1/jobs?limit=1").to_string();
+        assert_eq!(job.contains("steps_on_distilled_model"), is_warned, "{job}");
+
+        let body = json!({ "prompt": prompt, "steps": steps, "width": 64, "keep": true });
+        let id = cluster.submit(1, &body);
+        let job = cluster.until_job(1, &id, |job| job["archive"] == "archived").to_string();
+        assert!(!job.contains("steps_on_distilled_model"), "{job}");
     }
 
     let chat = json!({ "model": "z-image-turbo", "messages": [] });

@@ -97,7 +97,7 @@ impl Resolver {
         let scale = request.guidance.or((is_guided && has_negative).then_some(GUIDANCE_DEFAULT));
         let is_on = scale.is_some_and(|scale| scale > 0.0);
         let mut warn = |field, message| request.job.warnings.push(warning(field, message));
-        if matches!(interface, Interface::Grpc | Interface::Native) {
+        if matches!(interface, Interface::Grpc | Interface::Native | Interface::Mcp) {
             if has_negative && scale.is_none_or(|scale| scale == 0.0) {
                 return Err(("negative_prompt", errors::negative_prompt_needs_guidance()));
             }

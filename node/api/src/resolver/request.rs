@@ -25,6 +25,8 @@ pub enum Interface {
     OpenAi,
     /// `/sdapi/v1`.
     Webui,
+    /// `/mcp`.
+    Mcp,
 }
 
 /// A request for images.

@@ -8,6 +8,7 @@ use crate::schema::{Schema, at_least, parameter, range, string};
 use atelier_api::{GenerateRequest, Interface};
 use atelier_http_core::body::Body;
 use atelier_http_core::request_bodies;
+use atelier_state::JobId;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
@@ -105,13 +106,17 @@ impl Tool {
         let (job, wait_s) = match self {
             Tool::Get => {
                 let sent = GetImage::read(&mut fields);
+                if sent.job_id.as_ref().is_some_and(|id| id.parse::<JobId>().is_err()) {
+                    let text = "job_id: expected the id that generate_image has returned";
+                    fields.fault("job_id", text.to_owned(), "value_error");
+                }
                 (Source::Existing(sent.job_id.unwrap_or_default()), sent.wait_s)
             }
             Tool::Generate => {
                 let sent = GenerateImage::read(&mut fields);
                 fields.fill("seed", sent.seed.unwrap_or_default());
                 let mut order =
-                    GenerateRequest::new(Interface::Native, sent.prompt.unwrap_or_default());
+                    GenerateRequest::new(Interface::Mcp, sent.prompt.unwrap_or_default());
                 order.set_seed(fields.seed("seed"));
                 order.image.width = sent.width.unwrap_or(0);
                 order.image.height = sent.height.unwrap_or(0);

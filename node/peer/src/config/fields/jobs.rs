@@ -34,7 +34,7 @@ pub(super) const FIELDS: &[Field] = &[
         " MB",
         jobs.image_store_mb_max,
         "The size limit of this node's image store; 0 for none. At the limit, the node evicts\n\
-         archived and expired images. If it has none, it refuses new jobs."
+         expired images, and those in object storage. If it has none, it refuses new jobs."
     ),
     number!(
         "jobs.checkpoint_steps",
