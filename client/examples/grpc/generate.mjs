@@ -70,7 +70,7 @@ const job = await retry(async (node, options) => {
   let last;
   for await (const event of node.watch(watch, metadata, options)) {
     [last, watch.afterIndex, failures] = [event.job, event.logIndex, 0];
-    console.log(last.phase, event.progress?.step ?? 0);
+    console.log(last.phase, event.progress?.stage ?? "", event.progress?.step ?? 0);
   }
   return last;
 });

@@ -57,7 +57,8 @@ class Generation:
         request = pb.WatchRequest(job_id=job_id, after_index=self.log_index)
         for event in self.node.Watch(request, **CALL):
             self.log_index, self.failures = event.log_index, 0
-            print(pb.Phase.Name(event.job.phase), event.progress.step, flush=True)
+            at = event.progress
+            print(pb.Phase.Name(event.job.phase), at.stage, at.step, flush=True)
         return event.job
 
     def retry(self, call: Callable[[], T]) -> T:

@@ -31,7 +31,7 @@ def test_a_generated_client_resumes_its_watch(cluster, npm_folder, tag, language
         subprocess.run(f"node {TSC} {flags} generate.mjs", check=True, **shell)
     with cluster.paused():
         example = subprocess.Popen(run, stdout=subprocess.PIPE, **shell)
-        assert example.stdout.readline() == "PHASE_QUEUED 0\n"
+        assert example.stdout.readline().startswith("PHASE_QUEUED")
         cluster.command("kill", "1")
     try:
         assert "PHASE_SUCCEEDED" in example.communicate()[0] and example.returncode == 0
