@@ -166,7 +166,7 @@ test("settings are grouped, searched and changed", async ({ page, cluster, signI
   await page.getByLabel("Search settings").fill("Regions FAILBACK_s");
   await expect(page.locator("#config h3")).toHaveText(["Regions"]);
   await page.getByRole("button", { name: "Change: regions.failback_s" }).click();
-  await expect(page.locator("#setting")).toHaveValue("5m");
+  await expect(page.locator("#setting")).toHaveValue("5min");
   await page.locator("#setting").fill("2h");
   await page.keyboard.press("Enter");
   await expect(page.locator("#history li").first()).toContainText("→ 7200");
