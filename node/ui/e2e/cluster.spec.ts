@@ -115,7 +115,7 @@ test("what a peer finds needs a person", async ({ page }) => {
   const findings = [
     { node: 1, check: "disk", level: "warn", found: "4.0 GiB free", fix: "make room" },
     { node: 1, check: "raft", level: "ok", found: "leads", fix: "" },
-  ];
+  ].map((finding) => ({ ...finding, check_details: [], found_details: [], fix_details: [] }));
   await page.route("**/api/v1/findings", (route) =>
     route.fulfill({ json: { node: 1, wall_ms: Date.now(), findings }, headers: { "x-served-by": "1" } }),
   );

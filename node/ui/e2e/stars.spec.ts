@@ -27,7 +27,7 @@ async function gallery(page: Page, requests: { prompt: string; count?: number; k
     await expect(await page.request.post(`${peers[0]}/api/v1/jobs`, { data })).toBeOK();
   }
   await open(page, "#/gallery");
-  const listed = page.waitForResponse(/[?&]search=/);
+  const listed = page.waitForResponse(/[?&]words=/);
   await page.getByLabel("Search prompts").fill(topic);
   await listed;
   const cells = page.locator(".gallery-cell");
