@@ -15,8 +15,6 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 UI = ROOT / "node/ui"
-# Debian's npm is too old for `npm sbom`.
-NPM = "npm@11.19.1"
 # How the SBOM's reference to a crate of the workspace starts.
 OWN_CRATE = "path+"
 LICENCE_FILE = re.compile(r"(un)?licen[cs]e|copying|copyright|notice", re.IGNORECASE)
@@ -107,7 +105,7 @@ def prune(sbom: Any, built: set[str]) -> None:
 def ui_sbom() -> Any:
     """Returns npm's SBOM of the web UI."""
     options = ["--sbom-format", "cyclonedx", "--omit", "dev", "--package-lock-only"]
-    sbom = json.loads(run("npx", "--yes", "--loglevel=error", NPM, "sbom", *options, cwd=UI))
+    sbom = json.loads(run("npm", "sbom", *options, cwd=UI))
     # npm names it after its directory.
     sbom["metadata"]["component"]["name"] = "atelier-ui"
     return sbom

@@ -16,7 +16,7 @@ export async function carryLabel(sources: (Blob | null | undefined)[], png: Blob
 function labelChunk(png: ArrayBuffer): ArrayBuffer | undefined {
   const text = (start: number, end: number) => new TextDecoder().decode(png.slice(start, end));
   const prefix = "iTXtXML:com.adobe.xmp\0";
-  for (let at = HEAD_BYTES; at + 12 <= png.byteLength; ) {
+  for (let at = HEAD_BYTES; at + 12 <= png.byteLength;) {
     const end = at + 12 + new DataView(png).getUint32(at);
     const isXmp = text(at + 4, at + 4 + prefix.length) === prefix;
     if (isXmp && text(at, end).includes("/trainedAlgorithmicMedia<")) return png.slice(at, end);

@@ -68,7 +68,7 @@ export class Selection {
     const found: Selected[] = [];
     this.listing.value = "loading";
     try {
-      for (let path = unfinishedPath(filters, null); path && listing === this.listings; ) {
+      for (let path = unfinishedPath(filters, null); path && listing === this.listings;) {
         const page: JobList = await call(path);
         found.push(...page.jobs.map(({ id, phase, tenant }) => ({ id, phase, tenant })));
         path = page.next && unfinishedPath(filters, page.next);
