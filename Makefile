@@ -103,7 +103,7 @@ help: ## List the targets; ALL=1 describes each.
 
 tools: ## List the build tools that are missing on this machine.
 	@command -v cc >/dev/null || { echo "a C linker is missing; run: apt-get install -y build-essential" >&2; exit 1; }
-	@command -v cargo >/dev/null || { echo "cargo is missing; install Rust 1.95 or newer from your distribution or rustup" >&2; exit 1; }
+	@command -v cargo >/dev/null || { echo "cargo is missing; install Rust 1.100 or newer from your distribution or rustup" >&2; exit 1; }
 
 setup: tools ## Install what the tests need; Debian packages need root.
 	@.ci/setup
@@ -112,7 +112,7 @@ check: tools ## Type-check the cluster, without burn.
 	@cargo check --locked
 
 page: $(PAGE) ## Build the web UI, if npm is installed.
-	@[ -n "$(PAGE)" ] || echo "npm is missing, so atelierd gets the basic web UI; run: apt-get install -y nodejs npm"
+	@[ -n "$(PAGE)" ] || echo "npm is missing, so atelierd gets the basic web UI; install Node.js 26 or newer"
 
 node/ui/dist/index.html: node/ui/package-lock.json node/ui/index.html node/ui/vite.config.ts node/http/tests/golden/openapi.json \
 		$(shell find node/ui/src -type f ! -name openapi.d.ts 2>/dev/null)

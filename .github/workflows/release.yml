@@ -14,7 +14,7 @@ defaults:
 jobs:
   package:
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
@@ -29,7 +29,7 @@ jobs:
           grep -Fx "## $version" CHANGELOG.md
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - run: apt-get update && apt-get install -y --no-install-recommends python3-pip
       # If the web UI failed to build, `make package` would continue with the basic one.
       - run: make page && test -s node/ui/dist/index.html

@@ -6,7 +6,7 @@
 #
 # Dockerfile.cuda is Dockerfile without its last stage.
 
-# Debian or Ubuntu, with glibc 2.28 or later. Compiling a checkout needs Debian 13's rustup and Node.js.
+# Debian or Ubuntu, with glibc 2.28 or later. Compiling a checkout needs Debian 13's rustup.
 ARG BASE=docker.io/library/debian:trixie-slim
 
 # One stage serves both contexts, so a package needs no other base image, and no builder has to skip a stage.
@@ -16,9 +16,10 @@ COPY . .
 RUN if [ -e Cargo.toml ]; then \
         apt-get update \
         && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
-            build-essential ca-certificates nodejs npm python3 rustup \
-        && rustup toolchain install 1.95 --profile minimal \
-        && RUSTUP_TOOLCHAIN=1.95 make package \
+            build-essential ca-certificates curl python3 rustup \
+        && { command -v node || node/scripts/install-node 26; } \
+        && rustup toolchain install 1.100 --profile minimal \
+        && RUSTUP_TOOLCHAIN=1.100 make package \
         && mv target/package/atelier_*.deb . \
         && rm -rf target; \
     fi

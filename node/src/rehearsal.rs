@@ -103,8 +103,7 @@ impl Rehearsal {
     /// Runs the node from the restored data directory, and ends it.
     pub(crate) async fn run(self, backup: &Backup, contents: &Contents) -> Result<Outcome> {
         let Rehearsal { config, directory, key, skipped, begun, ports } = self;
-        // Fails only if a provider is installed already.
-        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        atelier_net::tls::install_crypto_provider();
         let client = Client::builder().no_proxy().timeout(Duration::from_secs(60)).build()?;
         drop(ports);
         let (process, url) =

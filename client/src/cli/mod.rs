@@ -10,6 +10,7 @@ mod config;
 mod connection;
 mod contexts;
 mod controlnet;
+mod crypto;
 mod daemon;
 mod demo;
 mod deploy;
@@ -128,7 +129,7 @@ async fn watch(context: &Context) -> Result<Exit, Failure> {
         // A command is used up by running it.
         match once(context, Args::read().command).await {
             Err(failure) if matches!(failure.exit, Exit::Unavailable | Exit::Timeout) => {
-                failure.report(context.output.format, context.connection.no_color);
+                let _ = failure.report(context.output.format, context.connection.no_color);
             }
             Ok(_) if context.output.is_read() => {}
             last => return last,

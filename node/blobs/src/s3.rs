@@ -67,6 +67,7 @@ impl S3Blobs {
     ) -> Result<S3Blobs, ConfigError> {
         let url = settings.bucket_url(&bucket.name)?;
         // Fails only if a provider is installed already.
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
 
         let builder = AmazonS3Builder::new()

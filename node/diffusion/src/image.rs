@@ -86,7 +86,7 @@ impl Image {
         let rgb = match (frame.color_type, frame.bit_depth) {
             (png::ColorType::Rgb, png::BitDepth::Eight) => pixels,
             (png::ColorType::Rgba, png::BitDepth::Eight) => {
-                pixels.chunks_exact(4).flat_map(|p| [p[0], p[1], p[2]]).collect()
+                pixels.as_chunks().0.iter().flat_map(|&[r, g, b, _]| [r, g, b]).collect()
             }
             (color, depth) => return Err(ImageError(format!("it is {color:?} of {depth:?} bits"))),
         };

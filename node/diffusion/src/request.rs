@@ -110,15 +110,15 @@ impl Mask {
     /// The mask of a black and white picture: what is lighter than half is drawn anew.
     #[must_use]
     pub fn from_image(image: &Image) -> Self {
-        let light = |pixel: &[u8]| pixel.iter().map(|v| u32::from(*v)).sum::<u32>() > 3 * 127;
-        let repaint = image.rgb.chunks_exact(3).map(light).collect();
+        let light = |pixel: &[u8; 3]| pixel.iter().map(|v| u32::from(*v)).sum::<u32>() > 3 * 127;
+        let repaint = image.rgb.as_chunks().0.iter().map(light).collect();
         Self { width: image.width, height: image.height, repaint }
     }
 
     /// The pixels that are kept of a picture; none where it is drawn anew.
     pub(crate) fn kept(&self, image: &Image) -> Vec<Option<[u8; 3]>> {
-        let pixels = image.rgb.chunks_exact(3).zip(&self.repaint);
-        pixels.map(|(pixel, repaint)| (!repaint).then(|| [pixel[0], pixel[1], pixel[2]])).collect()
+        let pixels = image.rgb.as_chunks().0.iter().zip(&self.repaint);
+        pixels.map(|(pixel, repaint)| (!repaint).then_some(*pixel)).collect()
     }
 
     /// For each latent pixel, 1 if any pixel of its cell is repainted, else 0.

@@ -119,9 +119,9 @@ impl Known {
     /// Puts the pixels that are kept back into the finished picture. The autoencoder changes all of them a little; the
     /// reference leaves that to its callers.
     fn restore(&self, image: &mut Image) {
-        for (drawn, given) in image.rgb.chunks_exact_mut(3).zip(&self.pixels) {
+        for (drawn, given) in image.rgb.as_chunks_mut().0.iter_mut().zip(&self.pixels) {
             if let Some(given) = given {
-                drawn.copy_from_slice(given);
+                *drawn = *given;
             }
         }
     }

@@ -9,10 +9,11 @@
 
 pub(crate) mod vocabulary;
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tokenizers::Tokenizer as Bpe;
+use tokenizers::{DecodeOptions, EncodeOptions, Tokenizer as Bpe};
 
 pub(crate) use self::vocabulary::Vocabulary;
 
@@ -94,7 +95,6 @@ impl Tokens {
 }
 
 /// The byte-pair tokenizer with its chat template.
-#[derive(Debug)]
 pub struct Tokenizer {
     /// Knows the special tokens.
     full: Bpe,
@@ -103,6 +103,13 @@ pub struct Tokenizer {
     im_start: u32,
     im_end: u32,
     endoftext: u32,
+}
+
+impl fmt::Debug for Tokenizer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let tokens = self.full.get_vocab_size(true);
+        f.debug_struct("Tokenizer").field("tokens", &tokens).finish_non_exhaustive()
+    }
 }
 
 impl Tokenizer {
@@ -124,9 +131,9 @@ impl Tokenizer {
     fn parse(text: &[u8], path: &Path) -> Result<Self, TokenizerError> {
         let parse = |reason: String| TokenizerError::Parse { path: path.into(), reason };
         let mut json: Value = serde_json::from_slice(text).map_err(|e| parse(e.to_string()))?;
-        let full = Bpe::from_bytes(text).map_err(|e| parse(e.to_string()))?;
+        let full = tokenizers::from_bytes(text).map_err(|e| parse(e.to_string()))?;
         json["added_tokens"] = Value::Array(Vec::new());
-        let plain = Bpe::from_bytes(json.to_string()).map_err(|e| parse(e.to_string()))?;
+        let plain = tokenizers::from_str(&json.to_string()).map_err(|e| parse(e.to_string()))?;
         let id = |token: &'static str| {
             let found = full.token_to_id(token);
             found.ok_or_else(|| TokenizerError::NoSpecial { path: path.into(), token })
@@ -146,7 +153,7 @@ impl Tokenizer {
 
     /// Checks that the tokenizer at `path` belongs to an embedding with `rows` rows.
     pub(crate) fn check_embedding(&self, path: &Path, rows: usize) -> Result<(), TokenizerError> {
-        let id = self.full.get_vocab(true).into_values().max().unwrap_or(0);
+        let id = self.full.get_vocab(true).map(|(_, id)| id).max().unwrap_or(0);
         if id as usize >= rows {
             return Err(TokenizerError::Beyond { path: path.into(), id, rows });
         }
@@ -190,7 +197,7 @@ impl Tokenizer {
     /// Turns ids back into text, for parity.
     #[must_use]
     pub fn decode(&self, ids: &[u32]) -> String {
-        self.full.decode(ids, false).expect("ids of this tokenizer")
+        self.full.decode(ids, &DecodeOptions::keep_specials()).expect("ids of this tokenizer")
     }
 
     /// The id that the reference pads with.
@@ -201,6 +208,6 @@ impl Tokenizer {
 }
 
 fn ids_of(bpe: &Bpe, text: &str) -> Vec<u32> {
-    let encoding = bpe.encode_fast(text, false);
-    encoding.expect("a byte-level tokenizer encodes every text").get_ids().to_vec()
+    let encodings = bpe.encode(text, &EncodeOptions::no_specials()).wait();
+    encodings.expect("a byte-level tokenizer encodes every text")[0].ids().to_vec()
 }

@@ -91,8 +91,7 @@ impl HttpSender {
 }
 
 fn client() -> Option<Client> {
-    // Fails only if a provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    atelier_net::tls::install_crypto_provider();
     // A receiver may close an idle connection just as it is reused, which would cost an attempt.
     let builder = || {
         Client::builder().redirect(redirect::Policy::none()).no_proxy().pool_max_idle_per_host(0)

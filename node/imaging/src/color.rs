@@ -58,7 +58,7 @@ pub(crate) fn to_srgb(image: &mut DynamicImage, mut icc: Vec<u8>) -> Option<()> 
         source.clear();
         source.extend(row.chunks_exact(channels).flat_map(|pixel| &pixel[..source_channels]));
         transform.transform(&source, &mut converted).ok()?;
-        for (pixel, color) in row.chunks_exact_mut(channels).zip(converted.chunks_exact(3)) {
+        for (pixel, color) in row.chunks_exact_mut(channels).zip(converted.as_chunks::<3>().0) {
             pixel[..3].copy_from_slice(color);
         }
     }

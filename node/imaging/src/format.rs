@@ -39,7 +39,8 @@ const SIGNATURES: &[(&[u8], &str)] = &[
 fn container(bytes: &[u8]) -> Option<&'static str> {
     let length = u32::from_be_bytes(*bytes.first_chunk()?) as usize;
     let brands = bytes.get(8..length.min(bytes.len()))?;
-    let has = |wanted: &[&[u8]]| brands.chunks_exact(4).any(|brand| wanted.contains(&brand));
+    let has =
+        |wanted: &[&[u8; 4]]| brands.as_chunks().0.iter().any(|brand| wanted.contains(&brand));
     Some(if has(&[b"avif", b"avis"]) {
         "AVIF"
     } else if has(&[b"heic", b"heix", b"hevc", b"mif1", b"msf1"]) {

@@ -33,6 +33,7 @@ use std::time::Duration;
 use token::{TokenIdentities, TokenIdentity};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::server::TlsStream;
 
@@ -43,6 +44,18 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 const HANDSHAKES_MAX: usize = 4_096;
 /// What a TLS connection begins with: a record of the kind `handshake`. Source: RFC 8446, section 5.1.
 const HANDSHAKE_RECORD: u8 = 22;
+
+/// The cryptography of every TLS connection.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange")]
+pub fn crypto_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
+/// Sets the process's default cryptography, which reqwest needs before it builds a client.
+pub fn install_crypto_provider() {
+    // Fails only if a provider is installed already.
+    let _ = crypto_provider().install_default();
+}
 
 /// The credentials of this peer, as new as their files.
 pub struct Tls {

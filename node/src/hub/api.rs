@@ -102,8 +102,7 @@ impl Api {
         let endpoint = url.ok_or_else(|| {
             HubError::Permanent(format!("HF_ENDPOINT: expected https://HOST, got {endpoint}"))
         })?;
-        // Fails only if a provider is installed already.
-        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        atelier_net::tls::install_crypto_provider();
         let agent = concat!("atelier/", env!("CARGO_PKG_VERSION"));
         let client = Client::builder().redirect(Policy::none()).timeout(timeout).user_agent(agent);
         let client = client.build().map_err(|error| {

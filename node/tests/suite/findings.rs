@@ -28,7 +28,7 @@ fn route(cluster: &Cluster, key: Option<&ApiKey>) -> (u16, Vec<Value>) {
     socket.read_to_string(&mut response).unwrap();
     let body: Value = serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap();
     let check = |it: &Value| {
-        let node = Some(&it["node"]).filter(|_| it["cluster_wide"] == false);
+        let node = (it["cluster_wide"] == false).then_some(&it["node"]);
         let fix = Some(&it["fix"]).filter(|fix| *fix != "");
         let codes = Vec::from_iter(list(&it["found_details"]).iter().map(|it| &it["code"]));
         let mut check = it.clone();

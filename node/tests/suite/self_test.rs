@@ -26,7 +26,7 @@ fn scrambled_toy(folder: &Path) -> PathBuf {
         if name.contains(".attention.to_") || name.contains(".feed_forward.") {
             let [begin, end] =
                 [0, 1].map(|at| tensor["data_offsets"][at].as_u64().unwrap() as usize);
-            file[data + begin..data + end].chunks_exact_mut(4).for_each(|pair| pair.rotate_left(2));
+            file[data + begin..data + end].chunks_mut(4).for_each(|pair| pair.rotate_left(2));
         }
     }
     fs::write(model.join(TRANSFORMER), file).unwrap();

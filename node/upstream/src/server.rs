@@ -73,8 +73,7 @@ impl Server {
         settings: UpstreamSettings,
         line: Option<Line>,
     ) -> Result<Self, OpenError> {
-        // Fails only if a provider is installed already.
-        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        atelier_net::tls::install_crypto_provider();
         let mut client = client
             .redirect(Policy::none())
             .no_proxy()

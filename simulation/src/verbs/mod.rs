@@ -229,7 +229,7 @@ pub(crate) fn each<T: Send>(
             scope.spawn(move || {
                 loop {
                     let after = |seed| (seed < seeds.end).then(|| seed + 1);
-                    let seed = next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, after);
+                    let seed = next.try_update(Ordering::Relaxed, Ordering::Relaxed, after);
                     let Ok(seed) = seed else { return };
                     if sender.send((seed, run(seed))).is_err() {
                         return;

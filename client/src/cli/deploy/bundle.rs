@@ -1,12 +1,12 @@
 //! A node's bundle: its configuration and TLS files in one TOML document.
 
 use serde::{Deserialize, Serialize};
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
 
 use super::node_config::NodeConfig;
+use crate::cli::crypto;
 
 /// Where the services read their files.
 pub(crate) const CONFIG_DIRECTORY: &str = "/etc/atelier";
@@ -52,7 +52,7 @@ impl Bundle {
         });
         let key = PrivateKeyDer::from_pem_slice(bundle.key.as_bytes())
             .map_err(|_| "the key is not in PEM format")?;
-        CertifiedKey::from_der(vec![certificate?, ca?], key, &ring::default_provider())
+        CertifiedKey::from_der(vec![certificate?, ca?], key, &crypto::provider())
             .map_err(|_| "the key is damaged, or does not match the certificate")?;
         Ok(bundle)
     }

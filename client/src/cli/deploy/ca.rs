@@ -10,13 +10,13 @@ use rcgen::{
 };
 use time::{Duration, OffsetDateTime};
 use tokio_rustls::rustls::RootCertStore;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use x509_parser::extensions::GeneralName;
 
 use super::new_files::NewFile;
+use crate::cli::crypto;
 use crate::cli::failure::{Exit, Failure};
 
 /// The file of the CA's certificate.
@@ -120,7 +120,7 @@ impl Ca {
         for root in CertificateDer::pem_slice_iter(self.certificate.as_bytes()) {
             roots.add(root?)?;
         }
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto::provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
         verifier.build()?.verify_client_cert(certificate, &[], UnixTime::now())?;
         Ok(())

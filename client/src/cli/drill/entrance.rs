@@ -10,9 +10,10 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tonic::transport::Uri;
 
+use crate::cli::crypto;
 use crate::cli::failure::{Exit, Failure};
 
 /// A request that takes longer has failed.
@@ -90,7 +91,7 @@ fn connector(ca: &Path) -> anyhow::Result<TlsConnector> {
     let pem = atelier_files::text::read(ca)?;
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
     anyhow::ensure!(!roots.is_empty(), "it contains no certificate");
-    let config = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(crypto::provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();

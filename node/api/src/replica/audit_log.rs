@@ -36,7 +36,7 @@ pub(crate) struct Stamps(AtomicU64);
 impl Stamps {
     fn next(&self, wall_ms: u64) -> u64 {
         let later = |last: u64| wall_ms.max(last + 1);
-        let last = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| Some(later(it)));
+        let last = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |it| Some(later(it)));
         last.map_or(wall_ms, later)
     }
 }

@@ -41,7 +41,7 @@ pub(super) async fn keep_reporting(
     signs: watch::Receiver<Signs>,
 ) -> Infallible {
     let role = parts.engine.as_ref().and_then(|engine| engine.pool());
-    let Some(PoolRole { name, mut catalog, .. }) = role else { return pending().await };
+    let Some(PoolRole { name, mut catalog, .. }) = role else { pending().await };
     let mut changes = parts.link.changes().fuse();
     let mut reported = Reported::default();
     let mut backoff = BACKOFF_MIN;
@@ -67,7 +67,7 @@ pub(super) async fn keep_reporting(
             biased;
             Ok(()) = catalog.changed() => {}
             Some(()) = changes.next() => {}
-            else => return pending().await,
+            else => pending().await,
         }
     }
 }

@@ -185,7 +185,7 @@ impl Health {
     }
 
     async fn keep_probing(&self, mut signs: watch::Receiver<Signs>) -> Infallible {
-        let Some(engine) = &self.parts.engine else { return std::future::pending().await };
+        let Some(engine) = &self.parts.engine else { std::future::pending().await };
         loop {
             self.pause(signs.clone()).await;
             let has_changed = signs.has_changed().unwrap_or(true);

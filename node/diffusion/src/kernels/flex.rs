@@ -418,8 +418,7 @@ fn sum(values: &[f32], term: impl Fn(f32) -> f32) -> f64 {
     let mut total = 0.0;
     for stretch in values.chunks(64 * LANES) {
         let mut lanes = [0.0_f32; LANES];
-        let whole = stretch.chunks_exact(LANES);
-        let rest = whole.remainder();
+        let (whole, rest) = stretch.as_chunks::<LANES>();
         for chunk in whole {
             for (lane, value) in lanes.iter_mut().zip(chunk) {
                 *lane += term(*value);

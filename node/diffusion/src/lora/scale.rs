@@ -3,7 +3,7 @@
 //! Source: peft `utils/other.py` (`get_pattern_key`).
 
 use atelier_adapters::lora::{Change, Config, Setting};
-use tokenizers::utils::SysRegex;
+use fancy_regex::Regex;
 
 use super::LoraError;
 
@@ -17,14 +17,14 @@ pub(super) struct Scale<'a> {
 /// A [`Setting`] that can be matched.
 struct Compiled {
     default: f64,
-    patterns: Vec<(SysRegex, f64)>,
+    patterns: Vec<(Regex, f64)>,
 }
 
 impl<'a> Scale<'a> {
     pub(super) fn new(config: &'a Config) -> Result<Self, LoraError> {
         let compile = |name: &str, setting: &Setting| {
             let compile = |(pattern, value): &(String, f64)| {
-                let regex = SysRegex::new(&format!(r"^(?:.*\.)?(?:{pattern})$"));
+                let regex = Regex::new(&format!(r"^(?:.*\.)?(?:{pattern})$"));
                 regex.map(|regex| (regex, *value)).map_err(|error| LoraError::Config {
                     origin: config.origin,
                     reason: format!(
@@ -56,7 +56,7 @@ impl Compiled {
         // Patterns refer to the name within the adapted model.
         let prefixes = ["base_model.model.", "transformer.", "diffusion_model.", "text_encoder."];
         let name = prefixes.iter().find_map(|prefix| module.strip_prefix(prefix)).unwrap_or(module);
-        let found = self.patterns.iter().find(|(regex, _)| regex.find_iter(name).next().is_some());
+        let found = self.patterns.iter().find(|(regex, _)| regex.is_match(name).unwrap_or(false));
         found.map_or(self.default, |(_, value)| *value)
     }
 }

@@ -15,7 +15,7 @@ pub fn torch_normal(seed: u64, count: usize) -> Vec<f32> {
         return scalars(&mut engine, count);
     }
     let mut values: Vec<f32> = (0..count).map(|_| engine.uniform_f32()).collect();
-    for block in values.chunks_exact_mut(16) {
+    for block in values.as_chunks_mut::<16>().0 {
         box_muller(block);
     }
     if !count.is_multiple_of(16) {

@@ -62,7 +62,8 @@ impl Nvfp4 {
     /// Converts whole blocks to f32, from the matrix's element `first` on.
     pub(super) fn widen(&self, files: &Files, first: usize, bytes: &[u8], out: &mut [f32]) {
         let scales = &files.shards[self.shard].bytes()[self.block_scales.clone()];
-        let blocks = bytes.chunks_exact(BLOCK_BYTES).zip(out.chunks_exact_mut(BLOCK_VALUES));
+        let blocks =
+            bytes.as_chunks::<BLOCK_BYTES>().0.iter().zip(out.as_chunks_mut::<BLOCK_VALUES>().0);
         for (block, (codes, out)) in (first / BLOCK_VALUES..).zip(blocks) {
             let scale = self.tensor_scale * from_e4m3(scales[self.scale_index(block)]);
             for (byte, pair) in codes.iter().zip(out.as_chunks_mut().0) {

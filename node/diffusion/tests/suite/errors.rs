@@ -277,10 +277,10 @@ fn values_that_overflow_are_an_error_and_no_picture() {
     let copy = Copy::new();
     let largest = half::bf16::MAX.to_le_bytes();
     copy.change("transformer", "all_final_layer.2-1.linear.bias", |t| {
-        t.bytes.chunks_exact_mut(2).for_each(|value| value.copy_from_slice(&largest));
+        t.bytes.as_chunks_mut().0.fill(largest);
     });
     copy.change("transformer", "all_final_layer.2-1.linear.weight", |t| {
-        t.bytes.chunks_exact_mut(2).for_each(|value| value.copy_from_slice(&largest));
+        t.bytes.as_chunks_mut().0.fill(largest);
     });
     let model = copy.load().expect("the weights themselves are finite");
     let mut run = model.begin(&request("a fox")).expect("a valid request");
@@ -308,7 +308,7 @@ fn pixels_that_overflow_are_an_error_and_no_picture() {
     let copy = Copy::new();
     let largest = half::bf16::MAX.to_le_bytes();
     copy.change("vae", "decoder.conv_out.weight", |t| {
-        t.bytes.chunks_exact_mut(2).for_each(|value| value.copy_from_slice(&largest));
+        t.bytes.as_chunks_mut().0.fill(largest);
     });
     let model = copy.load().expect("the weights themselves are finite");
     let mut run = model.begin(&request("a fox")).expect("a valid request");

@@ -141,7 +141,7 @@ fn a_mask_keeps_the_rest_of_the_picture_exactly() {
     }
     let drawn = Image::from_png(&draw(&model, &half)).expect("our own PNG");
     let given = source(&fox());
-    let rows = drawn.rgb.chunks_exact(3 * 64).zip(given.rgb.chunks_exact(3 * 64));
+    let rows = drawn.rgb.chunks(3 * 64).zip(given.rgb.chunks(3 * 64));
     for (drawn, given) in rows {
         assert!(drawn[..3 * 32] != given[..3 * 32] && drawn[3 * 32..] == given[3 * 32..]);
     }

@@ -111,7 +111,7 @@ impl Keeper {
         let start_failures_max = match self.stored {
             Some(_) => self.settings.start_failures_max.min(STORED_START_FAILURES_MAX),
             None if self.settings.has_configured_model => self.settings.start_failures_max,
-            None => return std::future::pending().await,
+            None => std::future::pending().await,
         };
         let mut backoff = self.settings.backoff_first;
         let mut start_failures: u32 = 0;

@@ -56,7 +56,7 @@ impl Service {
             let known = status.borrow().addresses.clone();
             if status.wait_for(|status| status.addresses != known).await.is_err() {
                 // The sessions end with the view, or at the next pass.
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             }
             self.sessions.lock().values().for_each(|session| session.wake.notify_one());
         }

@@ -7,7 +7,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_rustls::rustls::client::ClientConfig;
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
@@ -108,7 +108,7 @@ impl Credentials {
             authorities = found;
             endings.push(ending);
         }
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(super::crypto_provider());
         let clients = match ca {
             Some(ca) => {
                 let roots = Arc::new(roots.clone());
@@ -153,7 +153,7 @@ struct Shown {
 impl Configs {
     /// Returns the configurations of a node that has only the identity of its first token.
     pub(super) fn of_tokens(tokens: &TokenIdentities) -> Configs {
-        let (provider, own) = (Arc::new(ring::default_provider()), tokens[0].key.clone());
+        let (provider, own) = (Arc::new(super::crypto_provider()), tokens[0].key.clone());
         let shown = Shown { provider, with_ca: own.clone(), own, tokens: tokens.clone() };
         // As a client it presents nothing, because other nodes would reject what their CA has not signed.
         let configs =

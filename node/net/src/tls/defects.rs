@@ -2,7 +2,6 @@
 
 use super::credentials::Credentials;
 use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{CertificateError, Error};
@@ -39,7 +38,7 @@ pub(super) fn defects(credentials: &Credentials, host: Option<&str>, now: UnixTi
         defects.extend(lacks_client.then_some(Defect::LacksUsage("clientAuth")));
     }
     let Ok(parsed) = ParsedCertificate::try_from(&chain[0]) else { return defects };
-    let algorithms = ring::default_provider().signature_verification_algorithms.all;
+    let algorithms = super::crypto_provider().signature_verification_algorithms.all;
     let signed =
         verify_server_cert_signed_by_trust_anchor(&parsed, roots, &chain[1..], now, algorithms);
     if let Err(Error::InvalidCertificate(error)) = signed

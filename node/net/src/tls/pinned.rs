@@ -11,8 +11,7 @@ use tokio_rustls::rustls::client::danger::{
 };
 use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use tokio_rustls::rustls::crypto::{
-    WebPkiSupportedAlgorithms, ring::default_provider, verify_tls12_signature,
-    verify_tls13_signature,
+    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
@@ -63,7 +62,7 @@ pub(crate) fn config(
     names: &[String],
     balancer_cas: &Arc<RootCertStore>,
 ) -> Arc<ClientConfig> {
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(super::crypto_provider());
     let verifier = Verifier {
         ca_sha256: ca_sha256.to_vec(),
         names: names.iter().filter_map(|name| ServerName::try_from(name.clone()).ok()).collect(),
@@ -92,7 +91,7 @@ fn signs(authority: &Certificate, chain: &[Certificate]) -> bool {
     let at = UnixTime::since_unix_epoch(Duration::from_secs(begins_s));
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates([authority.clone()]);
-    let algorithms = default_provider().signature_verification_algorithms.all;
+    let algorithms = super::crypto_provider().signature_verification_algorithms.all;
     ParsedCertificate::try_from(&chain[0]).is_ok_and(|leaf| {
         verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &chain[1..], at, algorithms)
             .is_ok()

@@ -103,13 +103,13 @@ async fn peers_of_one_authority_speak_and_no_others() {
 
 #[tokio::test]
 async fn grpc_accepts_a_client_without_a_certificate_only_if_configured() {
-    use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto::ring};
+    use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
     let (directory, authority) = (tempfile::tempdir().expect("a directory"), authority());
     let files = write(directory.path(), &authority);
     let mut roots = RootCertStore::empty();
     roots.add(authority.der().clone()).expect("a CA");
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let config = ClientConfig::builder_with_provider(Arc::new(super::crypto_provider()));
     let config = config.with_safe_default_protocol_versions().expect("supported");
     let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

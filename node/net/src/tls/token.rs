@@ -18,8 +18,7 @@ use tokio_rustls::rustls::client::danger::{
 };
 use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use tokio_rustls::rustls::crypto::{
-    WebPkiSupportedAlgorithms, ring::default_provider, verify_tls12_signature,
-    verify_tls13_signature,
+    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
 use tokio_rustls::rustls::pki_types::{
     CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
@@ -82,7 +81,8 @@ impl TokenIdentity {
         let certificate = params.self_signed(&pair).expect(VALID).der().clone();
         let parsed = ParsedCertificate::try_from(&certificate).expect(VALID);
         let public_key = parsed.subject_public_key_info();
-        let key = CertifiedKey::from_der(vec![certificate], secret.into(), &default_provider());
+        let key =
+            CertifiedKey::from_der(vec![certificate], secret.into(), &super::crypto_provider());
         TokenIdentity {
             server_name: format!("t{name}.atelier.invalid"),
             key: Arc::new(key.expect(VALID)),

@@ -54,7 +54,8 @@ impl Proxy {
         }
         let invalid = || ProxyError { variable, problem: "is not a URL" };
         let any = Uri::from_static("http://any");
-        let found = Matcher::builder().all(&url).build().intercept(&any).ok_or_else(invalid)?;
+        let found =
+            Matcher::builder().all(&url).build_lossy().intercept(&any).ok_or_else(invalid)?;
         if found.uri().scheme_str() != Some("http") {
             return Err(ProxyError { variable, problem: "names a SOCKS or TLS proxy" });
         }
@@ -67,7 +68,7 @@ impl Proxy {
             return Err(invalid());
         }
         let authorization = credentials.map(|it| format!("Proxy-Authorization: {it}\r\n"));
-        let matcher = Arc::new(Matcher::builder().all(&url).no(exceptions).build());
+        let matcher = Arc::new(Matcher::builder().all(&url).no(exceptions).build_lossy());
         Ok(Some(Proxy { place, authorization: authorization.unwrap_or_default(), matcher }))
     }
 

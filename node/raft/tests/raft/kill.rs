@@ -201,7 +201,7 @@ async fn append_for_ever(store: Arc<dyn Store>, image: &LogImage, acked: &mut Fi
     let purged = image.hard.get(&Hard::Purged).map(number);
     let (writer, _thread) = LogWriter::start(store.clone(), image.extent(purged)).expect("start");
     let (mut snapshots, _) = Snapshots::load(store.as_ref()).expect("load");
-    for turn in 0.. {
+    for turn in 0..u64::MAX {
         if turn % SNAPSHOT_EVERY == 0 {
             let bytes = Bytes::from(vec![next as u8; SNAPSHOT_BYTES]);
             snapshots.save(store.as_ref(), &bytes).expect("save");

@@ -53,7 +53,7 @@ impl Writers {
 
 /// Submits for ever, and cancels some; notes what was acknowledged and nothing else.
 async fn write(client: Client, told: Arc<Mutex<Acknowledged>>) {
-    for seed in 0.. {
+    for seed in 0..u64::MAX {
         let Ok(accepted) = client.submit_request(&picture("a cat", seed, 0)).await else {
             continue;
         };

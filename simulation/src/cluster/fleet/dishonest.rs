@@ -99,7 +99,7 @@ impl Dishonest {
 
     /// Takes leases, and keeps them alive.
     async fn stay_attached(&self) {
-        for turn in 0.. {
+        for turn in 0..u64::MAX {
             // Whatever has failed, the next node may work.
             let _ = self.attach(turn).await;
             sleep(PAUSE).await;
@@ -131,7 +131,7 @@ impl Dishonest {
 
     /// Tries everything on the lease of another worker, at one node after another.
     async fn trespass(&self) {
-        for turn in 0.. {
+        for turn in 0..u64::MAX {
             sleep(PAUSE).await;
             let state = self.state();
             let own = state.leases_of(self.node).next().map(|(job, lease)| (job, lease.token));

@@ -83,7 +83,7 @@ impl World {
         };
         let is_read = matches!(call, Call::Read | Call::ReadSettings);
         let server = Server { peer: self.rng.between(1..=SERVERS), life: 1 };
-        let server = Some(server).filter(|_| is_read);
+        let server = is_read.then_some(server);
         let session = self.rng.below(4);
         let ticket = self.recorder.call(at_us, session, key, call.clone());
         if let Some(server) = server {

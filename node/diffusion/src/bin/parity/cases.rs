@@ -137,7 +137,7 @@ fn request(file: &File, case: &Case) -> Result<Request> {
         truncation: 1.0,
         normalization: 0.0,
     });
-    let mask = Some(Mask::from_image(&input(file, "mask")?)).filter(|_| case.has_mask);
+    let mask = case.has_mask.then_some(Mask::from_image(&input(file, "mask")?));
     let image = input(file, "source")?;
     let source = case.strength.map(|strength| Source { image, strength, mask });
     let plain = Request::new(&case.prompt, case.width, case.height);

@@ -96,7 +96,7 @@ impl Array {
 }
 
 fn wide<const N: usize>(bytes: &[u8], value: impl Fn([u8; N]) -> f64) -> Vec<f64> {
-    bytes.chunks_exact(N).map(|c| value(c.try_into().expect("chunks of N"))).collect()
+    bytes.as_chunks().0.iter().copied().map(value).collect()
 }
 
 /// A directory in the format of `golden/tiny`.

@@ -57,7 +57,7 @@ impl Panels {
             strips(output.chunks_mut(self.columns), PANEL).for_each(|(panel, rows)| {
                 let mut out = zeros(left.count * PANEL);
                 self.add_panel(panel, left, &mut out, PANEL);
-                for (row, out) in rows.into_iter().zip(out.chunks_exact(PANEL)) {
+                for (row, out) in rows.into_iter().zip(out.as_chunks::<PANEL>().0) {
                     row.copy_from_slice(&out[..row.len()]);
                 }
             });

@@ -83,7 +83,7 @@ fn the_cuda_dockerfile_is_the_other_one_up_to_its_cuda_stage() {
 }
 
 #[test]
-fn compose_builds_the_checkout_with_the_rust_version_that_it_needs() {
+fn compose_builds_the_checkout_with_the_versions_that_it_needs() {
     let compose = include_str!("../../../../deploy/compose.yaml");
     let value =
         |key: &str| compose.lines().find_map(|line| line.trim().strip_prefix(key)).expect(key);
@@ -96,4 +96,9 @@ fn compose_builds_the_checkout_with_the_rust_version_that_it_needs() {
     let version = version.expect("the workspace names one").trim_matches('"');
     assert!(DOCKERFILE.contains(&format!("toolchain install {version} ")));
     assert!(DOCKERFILE.contains(&format!("RUSTUP_TOOLCHAIN={version} ")));
+
+    let package = read("node/ui/package.json");
+    let node = package.lines().find_map(|line| line.trim().strip_prefix(r#""node": ">="#));
+    let node = node.expect("the web UI names one").trim_matches('"');
+    assert!(DOCKERFILE.contains(&format!("install-node {node};")));
 }

@@ -120,7 +120,7 @@ async fn a_dead_executor_is_found_and_its_command_is_restarted() {
 
 /// A proxy without WebSockets. It replaces the response to one route with a status.
 fn proxy(server: &ComfyUi, fault: watch::Receiver<(&'static str, u16)>) -> Line {
-    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+    atelier_net::tls::install_crypto_provider();
     let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build();
     let (client, url) = (client.expect("a client"), server.url());
     let forward = move |method: Method, uri: Uri, headers: HeaderMap, body: Bytes| {

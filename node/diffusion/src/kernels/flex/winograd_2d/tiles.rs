@@ -43,7 +43,6 @@ impl WithSimd for Read<'_> {
                     let [e, f, ..] = to_lanes(simd, &pixels[4..]);
                     *row = of_input(&[a, b, c, d, e, f]);
                 }
-                #[expect(clippy::needless_range_loop, reason = "it indexes the columns")]
                 for j in 0..6 {
                     let column =
                         [rows[0][j], rows[1][j], rows[2][j], rows[3][j], rows[4][j], rows[5][j]];
