@@ -67,11 +67,13 @@ pub fn skip(missing: &str, remedy: &str) {
     file.and_then(|mut file| file.write_all(report.as_bytes())).expect("the list is writable");
 }
 
-/// Returns `target/<profile>`, which holds the running program, or in `deps` the running test.
+/// Returns `target/<profile>`, which holds the running program, or somewhere below it the running test.
+///
+/// The layout below that directory is cargo's own, so it is recognized by cargo's lock file.
 fn build_directory() -> PathBuf {
     let test = env::current_exe().expect("the running test has a path");
-    let mut directories = test.ancestors().skip(1);
-    directories.find(|it| !it.ends_with("deps")).expect("it is in a directory").to_owned()
+    let own = test.parent().expect("it is in a directory");
+    own.ancestors().find(|it| it.join(".cargo-lock").exists()).unwrap_or(own).to_owned()
 }
 
 /// Returns how often a test repeats: `quick` times in `make test`, and `full` in `make test-full`.

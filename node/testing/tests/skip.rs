@@ -12,8 +12,9 @@ fn a_missing_prerequisite_fails_in_ci_and_is_listed_elsewhere() {
     }
     // A copy in a build directory of its own, so that this run's list stays empty.
     let build = format!("{}/skip-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
-    let copy = format!("{build}/deps/skip");
-    fs::create_dir_all(format!("{build}/deps")).expect("created");
+    let copy = format!("{build}/out/skip");
+    fs::create_dir_all(format!("{build}/out")).expect("created");
+    fs::write(format!("{build}/.cargo-lock"), "").expect("written");
     fs::hard_link(env::current_exe().expect("a path"), &copy).expect("linked");
     let passes = |ci| {
         let mut test = Command::new(&copy);
