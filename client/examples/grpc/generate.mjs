@@ -2,7 +2,9 @@
 
 import { randomUUID } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
+import { isIP } from "node:net";
 import { setTimeout } from "node:timers/promises";
+import { checkServerIdentity } from "node:tls";
 import grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 
@@ -22,11 +24,20 @@ const options = { includeDirs: ["proto"], longs: String, enums: String, defaults
 const loaded = grpc.loadPackageDefinition(loadSync("client/v1/client.proto", options));
 const { Atelier } = /** @type {ProtoGrpcType} */ (loaded).atelier.client.v1;
 
-const credentials = ATELIER_CA
-  ? grpc.credentials.createSsl(readFileSync(ATELIER_CA))
-  : grpc.credentials.createInsecure();
+/** @param {string} address */
+function connect(address) {
+  if (!ATELIER_CA) return new Atelier(address, grpc.credentials.createInsecure());
+  const host = new URL(`https://${address}`).hostname.replace(/^\[|]$/g, "");
+  const credentials = grpc.credentials.createSsl(readFileSync(ATELIER_CA), null, null, {
+    checkServerIdentity: (_, certificate) => checkServerIdentity(host, certificate),
+  });
+  // grpc-js sends the host as the TLS server name, and Node.js refuses an IP address there.
+  const name = isIP(host) ? { "grpc.ssl_target_name_override": "atelier.invalid" } : {};
+  return new Atelier(address, credentials, name);
+}
+
 const addresses = ATELIER_ENDPOINTS.split(",").map((url) => url.replace(/^\w+:\/\//, ""));
-const nodes = addresses.map((address) => new Atelier(address, credentials));
+const nodes = addresses.map(connect);
 const metadata = new grpc.Metadata();
 if (ATELIER_API_KEY) metadata.set("authorization", `Bearer ${ATELIER_API_KEY}`);
 
