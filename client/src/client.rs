@@ -451,7 +451,7 @@ impl Client {
     /// Learns once where the other members are, so that a long call outlives its endpoints.
     /// Best effort: a failure only means that fewer endpoints are known.
     pub(crate) async fn learn_members(&self) {
-        if !self.shared.learned.load(Ordering::Relaxed) && !self.are_members_denied() {
+        if !self.shared.learned.load(Ordering::Acquire) && !self.are_members_denied() {
             self.ask_for_members().await;
         }
     }
@@ -475,9 +475,10 @@ impl Client {
         let members = self.permanent_members();
         match timeout(LEARN_TIMEOUT, members).await {
             Ok(Ok(members)) => {
-                self.shared.learned.store(true, Ordering::Relaxed);
-                self.shared.members_denied.store(false, Ordering::Relaxed);
                 self.meet(&members);
+                // Only now: a caller that sees this expects the members in the pool.
+                self.shared.learned.store(true, Ordering::Release);
+                self.shared.members_denied.store(false, Ordering::Relaxed);
             }
             Ok(Err(error)) if error.denial().is_some() => self.note_members_denied(),
             Ok(Err(_)) | Err(_) => {}
