@@ -51,7 +51,7 @@ test("the Cluster page during a failover", async ({ page, request, tolerate }) =
   await open(page, "#/cluster");
   const members = page.getByRole("region", { name: "Members" }).first();
   await expect(members.getByText("leader", { exact: true })).toHaveCount(1);
-  for (let seed = 0; seed < 4; seed += 1) {
+  for (let seed = 0; seed < 40; seed += 1) {
     const data = { prompt: "a dog on a red background", seed, steps: 50, count: 2 };
     await expect(await request.post(`${peers[0]}/api/v1/jobs`, { data })).toBeOK();
   }
@@ -66,7 +66,7 @@ test("the Cluster page during a failover", async ({ page, request, tolerate }) =
   process.kill(pid, "SIGKILL");
   await expect(page.locator(".banner a")).toHaveCount(1);
   await expect(page.getByText("2 of 3 up")).toBeVisible();
-  await expect(page.getByText("0 more may fail")).toBeVisible();
+  await expect(page.getByText("Node 1 is down")).toBeVisible();
   await expect(members.getByText("1 / 1")).toHaveCount(2);
   await save(page, "web-ui-failover.png");
   tolerate(/ERR_CONNECTION|ERR_FAILED|ERR_INCOMPLETE|ERR_ABORTED|status of 503/);
