@@ -180,7 +180,9 @@ test("reuse reports another active model version to both roles", async ({
   try {
     for (const role of ROLES) {
       await signIn(page, role);
-      await expect(parameter(current(page), "Model version")).toHaveText(/^\S+ \(.+@\w{8}\)$/);
+      await expect(parameter(current(page), "Model version")).toHaveText(
+        /^\S+ \(.+@\w{8}\) \[toy]$/,
+      );
       await button(page, "Reuse parameters").click();
       await expect(warning(page)).toContainText(/but tuned \(.+\) is active/);
       await button(page, "Sign out").click();

@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 import { artifactUrl } from "../api";
 import { THUMBNAIL_SIDE } from "../gallery/tiles";
 import { useImageUrl } from "../parts/image-url";
-import { FileLabel } from "../pools/file-label";
+import { FileLabel, nameOf, placeholderText } from "../pools/file-label";
 import { captionOf, isConvertible } from "../pools/files";
 import { t } from "../texts";
 import type { Tile } from "./gallery-state";
@@ -22,8 +22,10 @@ export function PictureButton({ tile }: { tile: Tile }) {
   // A job of the model's default size does not name it; the picture does, once it is there.
   const [shape, setShape] = useState(job.width > 0 && job.height > 0 ? job.width / job.height : 1);
   const ratio = Math.min(Math.max(shape, SHAPE_MIN), 1 / SHAPE_MIN);
+  const tag = job.archive === "none" ? "" : t.value.starred;
+  const name = nameOf(t.value.openPicture(captionOf(job)), placeholderText(picture, isLost), tag);
   return (
-    <button type="button" class="tile" aria-label={t.value.openPicture(captionOf(job))} title={captionOf(job)}
+    <button type="button" class="tile" aria-label={name} title={captionOf(job)}
       style={{ "--shape": ratio.toFixed(3) }} onClick={() => (opened.value = tile)}>
       {!isConvertible(picture) ? (
         <FileLabel file={picture} />
@@ -33,7 +35,7 @@ export function PictureButton({ tile }: { tile: Tile }) {
         <img src={src} alt="" loading="lazy" decoding="async" onError={onError}
           onLoad={({ currentTarget: { naturalWidth, naturalHeight } }) => setShape(naturalWidth / naturalHeight)} />
       )}
-      {job.archive !== "none" && <span class="tag strong">{t.value.starred}</span>}
+      {tag && <span class="tag strong">{tag}</span>}
     </button>
   );
 }

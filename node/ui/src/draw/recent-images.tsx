@@ -5,7 +5,7 @@ import { THUMBNAIL_SIDE, tileKey } from "../gallery/tiles";
 import { useImageUrl } from "../parts/image-url";
 import { Problem } from "../parts/problem";
 import { whileVisible } from "../parts/visible";
-import { FileLabel } from "../pools/file-label";
+import { FileLabel, nameOf, placeholderText } from "../pools/file-label";
 import { captionOf, isConvertible } from "../pools/files";
 import { t, whyOf } from "../texts";
 import { arrowStep, sameImage } from "../viewer/navigation";
@@ -62,7 +62,10 @@ function RecentImage({ tile, isCurrent, isTabStop }: Props) {
     <button
       type="button"
       title={captionOf(tile.job)}
-      aria-label={t.value.recentShow(captionOf(tile.job), tile.picture.seed)}
+      aria-label={nameOf(
+        t.value.recentShow(captionOf(tile.job), tile.picture.seed),
+        placeholderText(tile.picture),
+      )}
       aria-current={isCurrent}
       tabIndex={isTabStop ? 0 : -1}
       onClick={() => (picked.value = tile)}

@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { Tile } from "../draw/gallery-state";
 import { opened } from "../draw/picture";
 import { useImageUrl } from "../parts/image-url";
-import { FileLabel } from "../pools/file-label";
+import { FileLabel, nameOf, placeholderText } from "../pools/file-label";
 import { captionOf, isConvertible } from "../pools/files";
 import { t } from "../texts";
 import { Expiry } from "./expiry";
@@ -30,6 +30,7 @@ interface Props {
 
 export function Cell({ tile, position, total, layout, isActive, isSelected, onFocus }: Props) {
   const { job, picture } = tile;
+  const thumbnail = useThumbnail(isConvertible(picture) ? picture.url : "");
   return (
     <li
       class={isSelected ? "gallery-cell selected" : "gallery-cell"}
@@ -42,10 +43,13 @@ export function Cell({ tile, position, total, layout, isActive, isSelected, onFo
         type="button"
         tabIndex={isActive ? 0 : -1}
         title={captionOf(job)}
-        aria-label={t.value.openPicture(captionOf(job))}
+        aria-label={nameOf(
+          t.value.openPicture(captionOf(job)),
+          placeholderText(picture, thumbnail.isLost),
+        )}
         onClick={(event) => onImageClick(event, tile)}
       >
-        {isConvertible(picture) ? <Thumbnail url={picture.url} /> : <FileLabel file={picture} />}
+        {isConvertible(picture) ? <Thumbnail {...thumbnail} /> : <FileLabel file={picture} />}
       </button>
       <label>
         <input
@@ -87,13 +91,17 @@ function onCheck(event: MouseEvent, checkbox: HTMLInputElement, tile: Tile): voi
   checkbox.checked = selectedKeys.value.has(tileKey(tile));
 }
 
-function Thumbnail({ url }: { url: string }) {
+function useThumbnail(url: string) {
   const [isSettled, setSettled] = useState(false);
   useEffect(() => {
     const timer = setTimeout(() => setSettled(true), SETTLE_MS);
     return () => clearTimeout(timer);
   }, []);
   const { src, isLost, onError } = useImageUrl(isSettled ? url : "", THUMBNAIL_SIDE);
-  if (isSettled && isLost) return <span class="hint">{t.value.pictureGone}</span>;
+  return { src, isLost: isSettled && isLost, onError };
+}
+
+function Thumbnail({ src, isLost, onError }: ReturnType<typeof useThumbnail>) {
+  if (isLost) return <span class="hint">{t.value.pictureGone}</span>;
   return src ? <img src={src} alt="" decoding="async" draggable={false} onError={onError} /> : null;
 }
