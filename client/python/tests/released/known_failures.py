@@ -94,6 +94,13 @@ KNOWN_FAILURES = [
         error="At index 1 diff",
         reason="exact schema: the type has gained fields",
     ),
+    KnownFailure(
+        releases=("0.4.0",),
+        packages=("current",),
+        tests=["test_openapi.py::test_fields_and_types[Job-Job-unused1-added1]"],
+        error="At index 1 diff",
+        reason="exact schema: the type has gained fields",
+    ),
 ]
 
 
