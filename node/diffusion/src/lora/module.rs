@@ -61,7 +61,7 @@ impl Module<'_> {
         let rank = down.rows;
         let scale = match (self.alpha()?, self.config) {
             // A tensor that repeats rsLoRA's alpha was exported without adjusting for it.
-            (Some(alpha), Some(config)) if config.is_rslora_alpha(self.change, alpha) => {
+            (Some(alpha), Some(config)) if config.is_rslora_alpha(self.change, alpha)? => {
                 alpha / (rank as f32).sqrt()
             }
             (Some(alpha), _) => {

@@ -41,22 +41,32 @@ impl<'a> Scale<'a> {
 
     /// Returns the factor of a change without an alpha tensor.
     pub(super) fn factor(&self, change: &Change) -> Result<f32, LoraError> {
-        let settings = [&self.rank, &self.alpha].map(|setting| setting.of(&change.module));
+        let settings = [self.value(&self.rank, change)?, self.value(&self.alpha, change)?];
         self.config.factor(change, settings).map_err(LoraError::of)
     }
 
     /// Whether the adapter uses rsLoRA and has this alpha for the change.
-    pub(super) fn is_rslora_alpha(&self, change: &Change, alpha: f32) -> bool {
-        self.config.use_rslora && self.alpha.of(&change.module) as f32 == alpha
+    pub(super) fn is_rslora_alpha(&self, change: &Change, alpha: f32) -> Result<bool, LoraError> {
+        Ok(self.config.use_rslora && self.value(&self.alpha, change)? as f32 == alpha)
     }
-}
 
-impl Compiled {
-    fn of(&self, module: &str) -> f64 {
+    /// Returns the value of the first pattern that matches the change's module, or else the default.
+    fn value(&self, setting: &Compiled, change: &Change) -> Result<f64, LoraError> {
+        let module = &change.module;
         // Patterns refer to the name within the adapted model.
         let prefixes = ["base_model.model.", "transformer.", "diffusion_model.", "text_encoder."];
         let name = prefixes.iter().find_map(|prefix| module.strip_prefix(prefix)).unwrap_or(module);
-        let found = self.patterns.iter().find(|(regex, _)| regex.is_match(name).unwrap_or(false));
-        found.map_or(self.default, |(_, value)| *value)
+        for (regex, value) in &setting.patterns {
+            let is_match = regex.is_match(name).map_err(|error| LoraError::Config {
+                origin: self.config.origin,
+                reason: format!(
+                    "has a pattern that is too complex for {name}: {error}; simplify it"
+                ),
+            })?;
+            if is_match {
+                return Ok(*value);
+            }
+        }
+        Ok(setting.default)
     }
 }

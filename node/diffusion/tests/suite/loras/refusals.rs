@@ -100,6 +100,7 @@ fn a_configuration_that_cannot_be_honoured_is_refused_by_field() {
         (r#"{"r": 2, "lora_alpha": "8"}"#, "lora_alpha to a non-number"),
         (r#"{"r": 2, "lora_alpha": 1e300}"#, "a scale of"),
         (r#"{"r": 2, "alpha_pattern": {"to_[": 1}}"#, "invalid pattern to_["),
+        (r#"{"r": 2, "alpha_pattern": {"((?!a).|(?!b).|(?!c).)*(?<!q)": 1}}"#, "simplify it"),
         (r#"{"r": 2, "alpha_pattern": {"to_q": "1"}}"#, "alpha_pattern wrongly"),
         ("[]", "not a valid JSON object"),
     ] {
