@@ -45,7 +45,7 @@ from ._request import new_job_id
 from ._warnings import AtelierWarning
 from ._webhooks import WebhookEvent, verify_webhook
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 __all__ = [
     "AsyncClient",
