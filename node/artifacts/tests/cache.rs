@@ -14,8 +14,10 @@ use atelier_ports::testing::{TickingClock, TokioClock};
 use atelier_ports::view::View;
 use atelier_state::command::{Assign, Complete, RaiseFeatures, RegisterNode, SetArchive, Submit};
 use atelier_state::job::ArtifactRef;
+use atelier_state::registry::{Blob, Manifest, RegistryChange};
 use atelier_state::{Archive, Command, Digest, JobId, LogIndex, NodeId, Reply, features};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -255,4 +257,70 @@ async fn a_file_that_is_damaged_before_its_first_read_is_not_served() {
     std::fs::write(directory.path().join(digest.to_string()), image(2)).unwrap();
 
     assert!(matches!(shelf.get(digest).await, Err(ShelfError::Corrupt(_))));
+}
+
+#[tokio::test]
+async fn a_backup_pins_the_files_of_a_model_version_that_is_removed_meanwhile() {
+    let (node, file) = (Node::new(), Blob { digest: Digest([1; 32]), bytes: 100 });
+    let manifest = Manifest::new("z-image", [("vae/weights".to_owned(), file)]).unwrap();
+    let add = RegistryChange::Add { name: "v1".to_owned(), manifest, activates: false };
+    node.apply(&Command::registry(add, 1));
+    let files = BTreeSet::from([file.digest]);
+
+    let pin = node.artifacts.pin().await;
+    node.apply(&Command::registry(RegistryChange::Remove("v1".to_owned()), 2));
+
+    assert_eq!(node.artifacts.pinned(&files).await, files);
+    drop(pin);
+    assert_eq!(node.artifacts.pinned(&files).await, [].into());
+}
+
+/// A disk that has a fixed amount of free space.
+struct Disk {
+    shelf: Arc<dyn Shelf>,
+    free_bytes: u64,
+    total_bytes: u64,
+}
+
+impl Shelf for Disk {
+    fn put(&self, digest: Digest, bytes: Bytes) -> BoxFuture<'_, Result<(), ShelfError>> {
+        self.shelf.put(digest, bytes)
+    }
+
+    fn get(&self, digest: Digest) -> BoxFuture<'_, Result<Option<Bytes>, ShelfError>> {
+        self.shelf.get(digest)
+    }
+
+    fn length(&self, digest: Digest) -> BoxFuture<'_, Result<Option<u64>, ShelfError>> {
+        self.shelf.length(digest)
+    }
+
+    fn list(&self) -> BoxFuture<'_, Result<Vec<(Digest, Duration)>, ShelfError>> {
+        self.shelf.list()
+    }
+
+    fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>> {
+        self.shelf.remove(digest)
+    }
+
+    fn space(&self) -> BoxFuture<'_, Option<(u64, u64)>> {
+        Box::pin(async { Some((self.free_bytes, self.total_bytes)) })
+    }
+}
+
+#[tokio::test]
+async fn no_image_is_stored_in_the_space_that_is_reserved_for_the_log() {
+    for (total_bytes, reserve) in [(100 << 20, 25 << 20), (100 << 30, 512 << 20)] {
+        let mut parts = Node::new().parts;
+        parts.shelf = Arc::new(Disk { shelf: parts.shelf, free_bytes: reserve + 99, total_bytes });
+        let artifacts = open(&parts);
+
+        let refusal = artifacts.put(image(1)).await.unwrap_err().to_string();
+        assert!(refusal.contains("reserved for the log"), "{refusal}");
+        artifacts.keep(image(1)).await.unwrap_err();
+        artifacts.keep_upload("a", image(1)).await.unwrap_err();
+        assert_eq!(parts.shelf.list().await.unwrap(), []);
+
+        artifacts.put(image(1).slice(..99)).await.unwrap();
+    }
 }

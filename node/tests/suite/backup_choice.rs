@@ -1,7 +1,10 @@
 //! A backup from a cluster's first seconds has the model, and a restore passes over no newer backup.
 
+use crate::storage::results::doctor_reports;
 use crate::support::models::{is_served_by, small_cat, text_of};
-use crate::support::{Cluster, PATIENCE, Setup, today};
+use crate::support::{Cluster, PATIENCE, Setup, risen, today};
+use atelier_client::JOB_OPTIONS_LEVEL;
+use atelier_diffusion::Image;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
@@ -160,4 +163,70 @@ async fn a_full_backup_repairs_what_verify_has_found_though_its_size_and_time_ar
 
     cluster.cli(&["cluster", "backup", "--full"]);
     assert!(verify().status.success(), "{}", text_of(&verify()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn verify_and_restore_do_not_choose_between_two_clusters_with_one_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let setup = Setup { engine: false, ..setup(folder.path(), 1) };
+    let [_, last] = [setup.clone(), setup].map(|setup| {
+        let mut cluster = Cluster::start(setup);
+        cluster.cli(&["cluster", "backup"]);
+        lose_disks(&mut cluster);
+        cluster
+    });
+
+    let root = folder.path().display();
+    for from in [format!("file://{root}/bucket"), format!("{root}/nas/test-node-1")] {
+        let verify = |from: &str| {
+            let mut command = Command::new(today());
+            command.args(["verify", from, "--config"]).arg(last.config(1));
+            let output = command.output().unwrap();
+            (output.status.code(), text_of(&output))
+        };
+
+        for (code, text) in [verify(&from), restore(&last, &from, &[])] {
+            let choices = text.lines().map(str::trim).filter(|line| line.starts_with(&from));
+            let codes = Vec::from_iter(choices.map(|choice| verify(choice).0));
+            assert_eq!((code, codes), (Some(1), vec![Some(0); 2]), "{text}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_lacks_the_input_of_a_waiting_job_is_reported_as_incomplete() {
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(Setup { engine: false, ..setup(folder.path(), 1) });
+    let client = cluster.client();
+    risen(&client, JOB_OPTIONS_LEVEL).await;
+    let png = Image { width: 64, height: 64, rgb: vec![7; 64 * 64 * 3] }.to_png();
+    let input = client.put_artifact(png).await.unwrap();
+    client.submit_request(&small_cat().input_image(&input).strength(0.5)).await.unwrap();
+    for image in fs::read_dir(cluster.data_of(1).join("artifacts")).unwrap() {
+        fs::remove_file(image.unwrap().path()).unwrap();
+    }
+
+    let backup = cluster.run_cli(&["cluster", "backup"]);
+
+    assert_eq!(backup.status.code(), Some(7), "{}", text_of(&backup));
+    doctor_reports(&cluster, "backup", "it lacks 1 of its images");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_and_the_metrics_report_that_old_backups_cannot_be_deleted() {
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(Setup { engine: false, ..setup(folder.path(), 1) });
+    cluster.cli(&["cluster", "backup"]);
+    // Nothing is deleted while it is unknown which images a backup needs.
+    let damaged = folder.path().join(format!("nas/test-node-1/{:020}.backup", 0));
+    fs::write(&damaged, "damaged").unwrap();
+
+    cluster.cli(&["cluster", "backup"]);
+
+    doctor_reports(&cluster, "backup", "cannot be deleted");
+    assert!(cluster.get(1, "/metrics").await.1.contains("atelier_backup_prune_failing 1\n"));
+
+    fs::remove_file(damaged).unwrap();
+    cluster.cli(&["cluster", "backup"]);
+    assert!(cluster.get(1, "/metrics").await.1.contains("atelier_backup_prune_failing 0\n"));
 }

@@ -2,7 +2,7 @@
 
 use crate::operations::recover;
 use crate::support::{Cluster, PATIENCE, Setup, command_line, picture, risen};
-use atelier_client::{Error, MemberUpdate, Phase};
+use atelier_client::{ArchiveState, Error, MemberUpdate, Phase};
 use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -70,4 +70,27 @@ async fn a_job_whose_image_is_lost_says_so_and_can_be_retried() {
     assert_eq!((again.phase, again.retry_of), (Phase::Succeeded, Some(id)));
     assert_eq!(client.fetch(&first).await.unwrap(), images);
     assert_eq!(client.retry(id).await.unwrap().job, retried.job, "a repeat creates no other job");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_retry_of_a_kept_job_is_kept_too() {
+    let cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
+    let client = cluster.client();
+    risen(&client, atelier_state::features::STARS).await;
+
+    for (seed, at_submission, afterwards) in [(1, true, false), (2, false, true), (3, false, false)]
+    {
+        let wanted = picture("a cat", seed, 1).keep(at_submission);
+        let (first, _) = client.run(&wanted, |_, _| ()).await.unwrap();
+        if afterwards {
+            client.keep(first.id()).await.unwrap();
+        }
+        let image = cluster.data_of(1).join("artifacts").join(&first.artifacts[0].digest);
+        fs::remove_file(image).unwrap();
+
+        let retried = client.retry(first.id()).await.unwrap();
+
+        let archive = client.job_info(retried.job).await.unwrap().archive();
+        assert_eq!(archive != ArchiveState::NotKept, at_submission || afterwards, "seed {seed}");
+    }
 }

@@ -473,6 +473,23 @@ fn label_regions(cluster: &PerfectCluster, disks: &[Disk]) {
 }
 
 #[tokio::test]
+async fn the_missing_copies_of_an_input_image_and_its_mask_are_replaced() {
+    let (cluster, disks) = disks(2, &[]).await;
+    let artifacts = &disks[0].peer.artifacts;
+    let image = artifacts.put(picture(1, 100)).await.unwrap();
+    let mask = artifacts.put(picture(2, 100)).await.unwrap();
+    let source = Source { image: image.to_string(), strength: 0.5, mask: mask.to_string() };
+    let wanted = spec(TextToImage { source: Some(source), ..TextToImage::default() });
+    let (kind, parameters) = (wanted.kind().into(), wanted.encode());
+    cluster.apply(Command::Submit(Submit { kind, parameters, ..submit(1) }));
+
+    assert_eq!(artifacts.replace_lost().await, Ok(2));
+
+    assert!(disks[1].has(image) && disks[1].has(mask));
+    end(disks).await;
+}
+
+#[tokio::test]
 async fn a_copy_goes_to_another_region_and_never_to_the_witness() {
     let (cluster, disks) = disks(4, &[]).await;
     label_regions(&cluster, &disks);

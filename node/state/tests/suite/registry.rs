@@ -109,6 +109,18 @@ fn node_with_another_version_gets_jobs_only_if_mixing_is_allowed() {
 }
 
 #[test]
+fn pinned_job_gets_no_other_version_even_if_mixing_is_allowed() {
+    let mut rig = Rig::serving();
+    rig.load(1, ODD);
+    rig.run("set v0 models.allow_mixed=true");
+    rig.submit_for(1, STABLE);
+
+    assert_eq!(rig.placed(&[1]), []);
+    assert_eq!(rig.assign(1, 1), refused(Why::WrongVersion));
+    assert_eq!(rig.placed(&[1, 2]), [(1, 2)]);
+}
+
+#[test]
 fn pinned_job_runs_only_on_its_version_and_blocks_no_other_job() {
     let mut rig = Rig::canary(100);
     rig.submit_for(1, STABLE);
