@@ -83,6 +83,50 @@ fn canary_does_not_exceed_its_share_if_no_other_node_can_serve() {
 }
 
 #[test]
+fn canary_without_a_share_gets_no_job_that_names_it_or_fits_nowhere_else() {
+    let mut rig = Rig::canary(0);
+    rig.run(&format!("raise {}", atelier_state::features::RECORDED_FACTS));
+    rig.submit_for(1, CANDIDATE);
+    rig.run("submit j2");
+    for node in [1, 2] {
+        rig.run(&format!("assign j2 n{node}"));
+        let (token, error) = (rig.job(2).last_token.expect("leased"), "too large".to_owned());
+        let fail = Fail { job: JobId(2), token, error, permanent: false, finished_ms: 1 };
+        rig.apply(&Command::too_large(fail, 1, &rig.state));
+        assert_eq!(rig.placed(&[CANARY]), []);
+    }
+
+    rig.run("submit j3");
+    assert_eq!(rig.placed(&[CANARY]), []);
+    rig.step(RolloutStep::Promote);
+    assert!(rig.placed(&[CANARY]).contains(&(3, CANARY)));
+}
+
+#[test]
+fn every_phase_has_a_deadline() {
+    for (manual, planned_s) in [(false, 7), (true, atelier_state::limits::SOAK_S_MAX)] {
+        let mut rig = Rig::serving();
+        rig.run("raise 14");
+        let timeout_s = rig.state.settings().models_phase_timeout_s();
+        let check = |rig: &Rig, phase, planned_s: u32| {
+            let deadline_s = rig.state.rollout_phase_limits_s().map(|(_, deadline_s)| deadline_s);
+            let expected = Some(u64::from(planned_s) + timeout_s);
+            assert_eq!((rig.rollout().phase, deadline_s), (phase, expected));
+        };
+        rig.accept(RegistryChange::Start(RolloutPlan { manual, soak_s: 7, ..plan(CANDIDATE, 50) }));
+        check(&rig, RolloutPhase::Fetching, 0);
+        rig.step(RolloutStep::ChooseCanary(NodeId(CANARY)));
+        check(&rig, RolloutPhase::Probing, 0);
+        rig.step(probed(CANARY, STABLE, 1_000));
+        rig.load(CANARY, CANDIDATE);
+        rig.step(probed(CANARY, CANDIDATE, 1_000));
+        check(&rig, RolloutPhase::Canary, planned_s);
+        rig.step(RolloutStep::Promote);
+        check(&rig, RolloutPhase::Switching, 0);
+    }
+}
+
+#[test]
 fn failure_that_the_client_caused_is_not_charged_to_the_candidate() {
     let mut rig = Rig::canary(100);
     rig.run("raise 14");
