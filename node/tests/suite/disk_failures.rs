@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -55,6 +56,50 @@ fn a_batch_moves_on_when_the_leaders_disk_fails() {
                 assert_eq!(accepted.job, request.get_job_id());
                 client.job_info(accepted.job).await.unwrap();
             }
+        });
+    });
+}
+
+/// Blocks every write to a disk until it is dropped.
+struct Frozen<'a>(&'a Disk);
+
+impl Frozen<'_> {
+    fn new(disk: &Disk) -> Frozen<'_> {
+        assert!(Command::new("fsfreeze").arg("-f").arg(&disk.place).status().unwrap().success());
+        Frozen(disk)
+    }
+}
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        drop(Command::new("fsfreeze").arg("-u").arg(&self.0.place).status());
+    }
+}
+
+/// A sole voter has no successor, so only the lack of commits can make it unready.
+#[test]
+fn a_leader_whose_disk_hangs_is_live_but_not_ready() {
+    with_own_mounts("disk_failures::a_leader_whose_disk_hangs_is_live_but_not_ready", || {
+        tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+            let directory = tempfile::tempdir().expect("a temporary directory");
+            let at = directory.path();
+            let disk = Disk::mounted(at.join("disk-1"), at.join("data-1"), DISK_BYTES);
+            let data = Some(at.to_owned());
+            let cluster =
+                Cluster::start(Setup { peers: 1, engine: false, data, ..Setup::default() });
+            let client = cluster.client();
+            submit(&client).await;
+
+            let frozen = Frozen::new(&disk);
+            let waiting = tokio::spawn(async move { submit(&client).await });
+            cluster.unready(1, "this node is the leader, but").await;
+            // By then a stalled control loop would have been noticed.
+            tokio::time::sleep(Duration::from_secs(8)).await;
+            assert_eq!(cluster.get(1, "/livez").await.0, 200);
+
+            drop(frozen);
+            waiting.await.expect("the write commits");
+            cluster.ready(1).await;
         });
     });
 }

@@ -1,9 +1,12 @@
 //! Several engines of one peer, each a process of its own.
 
-use crate::support::{Cluster, PATIENCE, Setup, denoising, ends, picture, risen, slow, until};
+use crate::support::{
+    Cluster, PATIENCE, Setup, denoising, ends, picture, risen, slow, today, until,
+};
 use atelier_client::{Client, FindingLevel, JobRequest, Phase};
 use rustix::process::Signal;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -117,4 +120,21 @@ async fn the_base_model_gets_default_guidance_also_through_a_node_without_an_eng
     let (default, none) = (generate(None).await, generate(Some(0.0)).await);
     assert!(default == generate(Some(5.0)).await, "got {:?}", default.0);
     assert!(none.0.is_none() && none.1 != default.1, "got {:?}", none.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_engine_that_restarts_uses_the_replaced_program() {
+    let folder = tempfile::tempdir().unwrap();
+    let [program, new, mark] = ["atelierd", "new", "mark"].map(|name| folder.path().join(name));
+    // In another process, since a file that any thread has open for writing cannot be run.
+    assert!(Command::new("cp").arg(today()).arg(&program).status().unwrap().success());
+    let cluster = Cluster::start(Setup { peers: 1, program: program.clone(), ..Setup::default() });
+
+    fs::write(&new, format!("#!/bin/sh\n: > {mark:?}\nexec {:?} \"$@\"\n", today())).unwrap();
+    fs::set_permissions(&new, fs::Permissions::from_mode(0o755)).unwrap();
+    fs::rename(&new, &program).unwrap();
+    cluster.signal_engine(1, Signal::KILL);
+
+    cluster.client().run(&picture(PROMPT, 7, 2), |_, _| ()).await.unwrap();
+    assert!(mark.exists());
 }

@@ -4,8 +4,11 @@ mod stored;
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
+use crate::support::disk::with_own_mounts;
+use crate::support::models::{is_served_by, text_of};
 use crate::support::{Cluster, PATIENCE, Setup, picture};
 use atelier_client::{Finding, FindingLevel};
 
@@ -91,4 +94,43 @@ async fn a_changed_file_of_one_peer_is_named() {
     change_a_byte(&weights);
     cluster.ready(2).await;
     assert_eq!(judged(&cluster, 2, FindingLevel::Ok).await.found, models[0]);
+}
+
+#[test]
+fn backups_and_doctor_continue_while_the_model_directory_hangs() {
+    let test = "model_files::backups_and_doctor_continue_while_the_model_directory_hangs";
+    with_own_mounts(test, || {
+        let folder = tempfile::tempdir().unwrap();
+        let [model, backups] = ["model", "backups"].map(|name| folder.path().join(name));
+        copy(&Setup::default().model, &model);
+        fs::create_dir(&backups).unwrap();
+        let settings = format!("[backup]\ndirectory = {backups:?}\n");
+        let cluster =
+            Cluster::start(Setup { peers: 1, model: model.clone(), settings, ..Setup::default() });
+        cluster.await_models("the model is served", |models| is_served_by(models, 1));
+        cluster.cli(&["cluster", "backup"]);
+
+        // Nothing serves this file system, so every call to it hangs until the device is closed.
+        let Ok(device) = fs::File::options().read(true).write(true).open("/dev/fuse") else {
+            return atelier_testing::skip("/dev/fuse cannot be opened", "modprobe fuse");
+        };
+        let mut mount = Command::new("mount");
+        mount.args([
+            "-nic",
+            "-t",
+            "fuse",
+            "-o",
+            "fd=0,rootmode=40000,user_id=0,group_id=0",
+            "hung",
+        ]);
+        assert!(mount.arg(&model).stdin(device.try_clone().unwrap()).status().unwrap().success());
+
+        let doctor = text_of(&cluster.run_cli(&["doctor"]));
+        assert!(doctor.contains(model.to_str().unwrap()), "{doctor}");
+        assert!(doctor.contains("does not respond"), "{doctor}");
+        cluster.cli(&["cluster", "backup"]);
+
+        drop((mount, device));
+        assert!(Command::new("umount").arg("-ncl").arg(&model).status().unwrap().success());
+    });
 }

@@ -217,6 +217,28 @@ async fn a_result_that_is_stored_wrongly_is_not_marked_as_archived() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_panic_while_copying_a_kept_job_delays_only_that_job() {
+    let world = world();
+    world.complete(1, "a", world.store("one").await, None);
+    // The bucket panics while this lock is poisoned.
+    let lock = &world.bucket.media_types;
+    let poison = || {
+        let _held = lock.lock();
+        panic!("injected");
+    };
+    std::panic::catch_unwind::<_, ()>(poison).expect_err("it panics");
+    assert!(world.archiver.archive_due().await);
+    lock.clear_poison();
+
+    world.complete(2, "a", world.store("two").await, None);
+    assert!(world.archiver.archive_due().await);
+    assert_eq!(world.backlog(), [1]);
+
+    tokio::time::advance(schedule::BACKOFF_MAX).await;
+    assert!(world.archiver.archive_due().await && world.backlog().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_outage_is_reported_and_archiving_resumes_after_a_backoff() {
     let world = world();
     world.complete(1, "a", world.store("one").await, None);

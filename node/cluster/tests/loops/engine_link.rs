@@ -469,6 +469,28 @@ async fn a_child_that_keeps_computing_no_numbers_is_replaced() {
 }
 
 #[tokio::test]
+async fn invalid_output_with_a_lora_does_not_restart_the_engine() {
+    let link = link("draws");
+    let first = link.pid().await;
+    let weights = Digest([3; 32]);
+    let blob = Some(wire::Blob { digest: weights.to_string(), bytes: 9 });
+    let files = Some(wire::LoraFiles { weights: blob, config: None });
+    let loras = vec![wire::Lora { name: "ink".to_owned(), weight: 0.8, files }];
+    let job = spec(TextToImage { prompt: "nan".to_owned(), steps: 1, loras, ..Default::default() });
+
+    for _ in 0..4 {
+        let (kind, parameters) = (job.kind().to_owned(), job.encode());
+        let lora_paths = [(weights, "/ink".into())].into();
+        let work = Work { kind, parameters, lora_paths, ..request("", 1, 1) };
+        let (events, _told) = mpsc::channel(64);
+        let result = link.engine.run(work, events, CancellationToken::new()).await;
+        assert_eq!(result, Err(EngineError::Failed("no number".to_owned())));
+    }
+    assert_eq!(link.pid().await, first);
+    link.end().await;
+}
+
+#[tokio::test]
 async fn a_stop_is_obeyed_at_the_next_step_and_the_child_lives_on() {
     let link = link("draws");
     let first = link.pid().await;

@@ -1,14 +1,16 @@
 //! Jobs on workers: from the queue to the result, and what may go wrong between. Time is paused.
 
 use crate::support::*;
+use atelier_artifacts::digest_of;
 use atelier_cluster::liveness::Beat;
 use atelier_engine::port::{EngineError, EngineState, Vitals};
 use atelier_ports::Clock;
 use atelier_ports::blob_store::MemoryShelf;
-use atelier_proto::client::v1::TextToImage;
+use atelier_proto::client::v1::{Source, TextToImage};
+use atelier_state::setbacks::WaitingReason;
 use atelier_state::{
-    Author, Cancel, Command, Complete, FencingToken, Job, JobId, NodeId, Phase, Refusal,
-    RemoveNode, Reply, Submit,
+    Author, Cancel, Command, Complete, FencingToken, Job, JobId, NodeId, Phase, RaiseFeatures,
+    Refusal, RemoveNode, Reply, Submit, features,
 };
 use futures_util::StreamExt;
 use std::sync::Arc;
@@ -444,4 +446,34 @@ async fn a_token_is_started_once_however_often_the_view_changes() {
     assert_eq!(engine.begun(), 1);
     assert!(lone.cluster.job(JOB).last_token > Some(FencingToken(0)));
     assert_eq!(lone.cluster.job(JOB).leases, 1);
+}
+
+/// Uses real time, since the nodes are connected by sockets.
+#[tokio::test]
+async fn a_job_waits_for_its_input_image_unless_every_node_says_that_it_is_gone() {
+    let Lone { cluster, peer } = lone();
+    cluster.apply(Command::RaiseFeatures(RaiseFeatures { level: features::RECORDED_FACTS }));
+    let (socket, address) = listener().await;
+    let other = TestPeer::new(cluster.log_at(2, &address));
+    other.serve(socket);
+    let _worker = peer.work(Some(FakeEngine::new(1, ms(1))));
+
+    let image = digest_of(&"an image".into()).await.to_string();
+    let source = Some(Source { image: image.clone(), strength: 0.5, ..Source::default() });
+    let edit = spec(TextToImage { prompt: "a cat".to_owned(), source, ..TextToImage::default() });
+    let edit = |job| Command::Submit(Submit::new(job, edit.kind(), edit.encode()));
+
+    cluster.apply(edit(JOB));
+    let failed = cluster.phase(JOB, "failed").await;
+    assert_eq!((failed.leases, failed.attempts.len()), (3, 3), "each run costs an attempt");
+    assert!(failed.last_error().unwrap().contains(&image), "{failed:?}");
+
+    other.end().await;
+    let second = JobId(2);
+    cluster.apply(edit(second));
+    let reason = || cluster.state().waiting_reason(&cluster.job(second));
+    eventually("the job waits", || reason().filter(|it| *it == WaitingReason::Storage)).await;
+
+    peer.artifacts.put("an image".into()).await.unwrap();
+    assert_eq!(cluster.phase(second, "succeeded").await.attempts, []);
 }
