@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Writes a small data directory, a backup directory, a bucket and the responses that they must give, with a released build:
 #   write.sh ATELIERD ATELIER OUT.tar.gz
-# It needs `.ci/setup comfyui`. Run it once for each release. An archive that is committed is never written again.
+# It needs root, for chattr, and `.ci/setup comfyui`. Run it once for each release, and only with that release's programs.
 set -euo pipefail
 daemon=$(realpath "$1") cli=$(realpath "$2") archive=$(realpath "$3")
 checkout=$(realpath "$(dirname "$0")/../../..")
@@ -17,7 +17,7 @@ export ATELIER_CLUSTER_TOKEN=the-token-of-a-released-cluster-1
 "$daemon" start --node 1 --cluster test --data data --model model --log warn \
   --http 127.0.0.1:28860 --grpc 127.0.0.1:28861 --set backup.directory=backups \
   --set storage.url="file://$work/bucket" --set backup.storage=true &
-trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$work"' EXIT
+trap 'kill $(jobs -p) 2>/dev/null || true; chattr -R -i bucket; rm -rf "$work"' EXIT
 
 export ATELIER_ENDPOINTS=http://127.0.0.1:28861
 atelier() { "$cli" "$@" >/dev/null; }
@@ -28,9 +28,9 @@ submit() {
   echo "{\"key\": \"$1\", \"tenant\": \"$2\", \"body\": $body}" >"expected/$1.request"
   curl -fsS "$api/jobs" -H "Idempotency-Key: $1" -H "X-Tenant: $2" --json "$body" | field id | tee "expected/$1.id"
 }
-# Submits a workflow that saves an image of a color, and prints the job's id.
+# Submits a workflow that saves one image of a color, or $3 of them, and prints the job's id.
 run_workflow() {
-  local image="{\"width\": 64, \"height\": 64, \"batch_size\": 1, \"color\": $1}"
+  local image="{\"width\": 64, \"height\": 64, \"batch_size\": ${3:-1}, \"color\": $1}"
   curl -fsS "$api/workflows" --json @- <<END | field id
 {"pool": "comfy", "wait": $2, "workflow": {
   "1": {"class_type": "EmptyImage", "inputs": $image},
@@ -98,6 +98,18 @@ atelier pool add comfy --protocol comfyui
   --upstream http://127.0.0.1:28864 --protocol comfyui --serves comfy &
 workflow=$(run_workflow 255 true | tee expected/workflow.id)
 curl -fsS "$api/jobs/$workflow/images/0" >expected/workflow.image
+# More than 64 files are packed.
+packed=$(run_workflow 16711680 true 65 | tee expected/packed.id)
+curl -fsS "$api/jobs/$packed/outputs/64" >expected/packed.image
+# One erasure completes. The other cannot delete its tenant's kept result, so it is still in progress.
+for tenant in erased erasing; do
+  job=$(submit "$tenant" "$tenant" "\"prompt\": \"a secret of $tenant\", \"keep\": true, \"wait\": true")
+  until [ "$(curl -fsS "$api/jobs/$job" | field archive)" = archived ]; do sleep 1; done
+  rm "expected/$tenant.request"
+done
+atelier erase --tenant erased --yes
+chattr -R +i bucket/results/cluster-*/erasing
+! atelier erase --tenant erasing --yes --timeout 5s || exit 1
 # What came before is in the snapshot, and what follows is in the log.
 atelier cluster snapshot
 input=$(curl -fsS "$api/jobs/$cat/images/0" | curl -fsS "$api/artifacts" --data-binary @- | field digest)
@@ -131,6 +143,7 @@ done
 kill -9 $(jobs -p)
 wait
 rm "$obstacle"
+chattr -R -i bucket
 # Each is a file of the bundled model, which the test puts back.
 find bucket/models/blobs -name 0 -size +100k -not -path "*/$(cat expected/edges.digest)/*" -delete
 tar --sparse --owner=0 --group=0 -czf "$archive" data backups bucket expected

@@ -4,7 +4,8 @@
 //! directory, a backup directory, from level 13 a bucket, and the responses that the release gave.
 //! From level 17 it has a ControlNet, usage, a key with limits and an ephemeral worker's record.
 //! From level 25 it has a pool with a finished and a queued job, a worker key, a star that is not
-//! archived and a pending webhook. From level 26 it has named uploads.
+//! archived and a pending webhook. From level 26 it has named uploads, a packed result, a
+//! complete erasure, and one that has not deleted its kept result yet.
 
 use crate::pool_worker::Worker;
 use crate::support::{Cluster, Setup, ends, risen, today};
@@ -97,7 +98,7 @@ async fn assert_complete(cluster: &Cluster, level: u32, expected: &Path) {
     let (job_count, request_count) = match level {
         ..25 => (6, 5),
         25 => (10, 7),
-        _ => (11, 7),
+        _ => (12, 7),
     };
     let mut jobs = recorded("jobs.json")["jobs"].take();
     assert_eq!(jobs.as_array().unwrap().len(), job_count);
@@ -157,6 +158,27 @@ async fn assert_complete(cluster: &Cluster, level: u32, expected: &Path) {
         assert_star_stays(cluster, expected);
         assert_webhook_is_retried(cluster, expected);
         assert_pool_works(cluster, level, expected);
+    }
+    if level >= 26 {
+        assert_packed_file_is_served(cluster, expected);
+        assert_erased_jobs_are_not_served(cluster, expected);
+    }
+}
+
+fn assert_packed_file_is_served(cluster: &Cluster, expected: &Path) {
+    let job = job_named(cluster, expected, "packed");
+    assert_eq!(job["images"].as_array().unwrap().len(), 1, "one part of an archive");
+    let file = curl(cluster, &format!("jobs/{}/outputs/64", job["id"].as_str().unwrap()), &[]);
+    assert!(file == fs::read(expected.join("packed.image")).unwrap());
+}
+
+fn assert_erased_jobs_are_not_served(cluster: &Cluster, expected: &Path) {
+    for name in ["erased.id", "erasing.id"] {
+        let id = fs::read_to_string(expected.join(name)).unwrap();
+        for path in [format!("jobs/{}", id.trim()), format!("jobs/{}/images/0", id.trim())] {
+            let response = json(&curl(cluster, &path, &["--no-fail"]));
+            assert!(response["error"]["code"].is_string(), "{name}: {response}");
+        }
     }
 }
 
@@ -370,6 +392,22 @@ async fn the_kept_result_of_each_release_can_be_erased() {
         let left = String::from_utf8(output_of(&mut find)).unwrap();
         assert!(!left.contains("./results/") && !left.contains("./index/"), "{left}");
     }
+}
+
+#[test]
+fn an_erasure_that_a_release_began_is_completed() {
+    let (mut cluster, archive, _) = unpack_with_bucket(26);
+    let (bucket, data) = (archive.path().join("bucket"), cluster.data_of(1));
+    let files_with_prompt = || {
+        let mut grep = Command::new("grep");
+        grep.args(["-rl", "a secret of erasing"]).arg(bucket.join("results")).arg(&data);
+        String::from_utf8(grep.output().unwrap().stdout).unwrap()
+    };
+    fs::rename(archive.path().join("data"), &data).unwrap();
+    assert!(files_with_prompt().contains("/job.json"));
+
+    cluster.start_all();
+    eventually("no file has the prompt", || files_with_prompt().is_empty().then_some(()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
