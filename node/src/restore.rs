@@ -103,7 +103,9 @@ pub(crate) fn run(arguments: &Restore) -> Result<ExitCode> {
          then add each other node (a learner without --promote): atelier deploy bundle URL \
          --promote | ssh root@HOST atelier deploy install --fresh\n\
          or, without bundles and with an empty data directory: \
-         atelierd start --config ITS_FILE --join {} --promote",
+         atelierd start --config ITS_FILE --join {} --promote\n\
+         for `deploy bundle`, a witness needs --witness instead of --promote, and a node in a \
+         region needs --region",
         config.data.display(),
         config.advertised(),
     );

@@ -85,7 +85,7 @@ async fn a_lost_cluster_comes_back_from_a_backup() {
     assert!(text.contains(&format!("{} images verified", made.pictures)), "{text}");
     let (code, text) = restore(&cluster, 1, place, &[]);
     assert_eq!(code, Some(0), "{text}");
-    println!("{text}");
+    assert!(text.contains("a witness needs --witness"), "{text}");
     let (code, text) = restore(&cluster, 1, place, &[]);
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("is not empty"), "{text}");

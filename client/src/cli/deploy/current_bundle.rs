@@ -313,8 +313,9 @@ fn set_place(
             config.set("region", region.as_str());
         }
         None if member.is_none() && !regions.is_empty() => {
+            let regions = Vec::from_iter(regions.into_iter().map(String::as_str)).join(", ");
             return Err(Failure::new(Exit::Usage, "a new node needs a region")
-                .hint(format!("add --region NAME; the cluster has {regions:?}")));
+                .hint(format!("add --region NAME; the cluster has {regions}")));
         }
         None => {}
     }

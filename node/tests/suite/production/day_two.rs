@@ -135,6 +135,9 @@ fn a_bundle_for_a_new_node_has_the_storage_and_the_backups_of_the_running_nodes(
     let Some(cluster) = Production::start_voters() else { return };
     assert_bundle_has_storage(&cluster, &["--region", "north"]);
     assert_bundle_has_storage(&cluster, &["--region", "witness", "--witness"]);
+
+    let refused = cluster.cli(&["deploy", "bundle", &new_address()]).text;
+    assert!(refused.contains("the cluster has north, south, witness"), "{refused}");
 }
 
 fn assert_bundle_has_storage(cluster: &Production, flags: &[&str]) {
