@@ -157,21 +157,29 @@ fn revert(
     Err(message.status(Code::FailedPrecondition))
 }
 
-/// Returns the start of a rollout, unless a full disk would roll it back at once.
+/// Returns the start of a rollout, unless a full disk would roll it back at once or hold it up.
+///
+/// As in the leader's rounds, only a permanent node stops a rollout, and none stops a revert, while
+/// enough other workers can store the version.
 fn check_disks(
     state: &State,
     plan: RolloutPlan,
     alive: &BTreeSet<NodeId>,
 ) -> Result<RegistryChange, Status> {
-    for (node, models) in state.registry().nodes.iter().filter(|(node, _)| alive.contains(node)) {
-        if let Some(fault) = &models.fault
-            && (fault.version, fault.kind) == (plan.to, StorageFaultKind::Disk)
-        {
-            let message = errors::rollout_disk_fault(node, &fault.detail);
-            return Err(message.status(Code::FailedPrecondition));
+    let workers = state.registry().nodes.iter().filter(|(node, _)| alive.contains(node));
+    let full = Vec::from_iter(workers.clone().filter_map(|(node, models)| {
+        let fault = models.fault.as_ref()?;
+        ((fault.version, fault.kind) == (plan.to, StorageFaultKind::Disk)).then_some((node, fault))
+    }));
+    // A canary is chosen only beside a second worker that has the files.
+    let has_enough = workers.count() - full.len() >= if plan.reverts { 1 } else { 2 };
+    let is_spared = |node: NodeId| has_enough && (plan.reverts || state.is_ephemeral(node));
+    match full.into_iter().find(|(node, _)| !is_spared(**node)) {
+        Some((node, fault)) => {
+            Err(errors::rollout_disk_fault(node, &fault.detail).status(Code::FailedPrecondition))
         }
+        None => Ok(RegistryChange::Start(plan)),
     }
-    Ok(RegistryChange::Start(plan))
 }
 
 /// Applies the start of a rollout to a copy of the state.
