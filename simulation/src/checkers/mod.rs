@@ -55,7 +55,7 @@
 //! | access | a withdrawn key writes nothing, and reads only within the window | I33 | `access` |
 //! | chat | a response repeats and retracts nothing | I36 | `chat` |
 //!
-//! Ids such as I1 are defined in docs/internals/simulation.md.
+//! Ids such as I1 are defined in docs/reference/guarantees.md.
 
 pub(crate) mod access;
 mod artifact;

@@ -32,7 +32,7 @@ method_not_allowed | 405 | The path does not have this method.
 timeout | 408 | The request's body arrived too slowly.
 failed_precondition | 409 | The current state forbids the request.
 cancelled | 409 | The job that the request waited for was cancelled.
-too_large | 413 | The body exceeds its [limit](guarantees.md#limits).
+too_large | 413 | The body exceeds its [limit](limits.md).
 unsupported_media_type | 415 | The path does not accept this `Content-Type`.
 unsupported_encoding | 415 | The body is compressed.
 range_not_satisfiable | 416 | The `Range` is outside the file.

@@ -11,6 +11,7 @@ mod core_rig;
 mod features;
 mod fleet;
 mod greedy;
+mod guarantees;
 mod legacy;
 mod linear;
 mod mutants;

@@ -1,6 +1,7 @@
 //! Ephemeral workers, the scaling signal, usage and the limits of keys.
 
 use super::*;
+use crate::support::disk::{Disk, with_own_mounts};
 use crate::support::models::{copy_toy, fill_tensor};
 use atelier_testing::{Worker, lora};
 use rustix::process::Signal;
@@ -127,6 +128,35 @@ fn a_rollout_passes_a_frozen_worker_and_later_workers_get_the_new_version() {
 }
 
 #[test]
+fn an_ephemeral_worker_with_a_full_disk_stops_no_rollout() {
+    const NAME: &str = "production::fleet::an_ephemeral_worker_with_a_full_disk_stops_no_rollout";
+    with_own_mounts(NAME, || {
+        let Some(cluster) = Production::start_voters() else { return };
+        cluster.cli(&["config", "set", "models.slowdown_percent_max=0"]).ok();
+        let disk = Disk::mounted(cluster.path("disk.image"), cluster.path("disk"), 128 << 20);
+        let start = |name, flags: &[&str]| {
+            let mut worker = cluster.start_worker(name, &[PRIMARY], &cluster.token(), flags);
+            worker.until_ready();
+            worker
+        };
+        let generate = || cluster.image(PRIMARY, &cluster.submit(PRIMARY, &plain("a cat")));
+        let mut first = first_worker(&cluster);
+        first.until_ready();
+        let old = generate();
+        let _second = start("second", &[]);
+        let full = start("full", &["--data", disk.place.to_str().unwrap()]);
+        disk.fill();
+
+        let model = copy_toy(&cluster.path(""), "v2");
+        fill_tensor(&model, 0.5);
+        cluster.cli(&["model", "add", "v2", model.to_str().unwrap()]).ok();
+        cluster.cli(&["model", "rollout", "v2", "--soak", "1s", "--wait"]).ok();
+        assert!(full.log().contains("cannot store a model version"), "{}", full.log());
+        assert!(generate() != old);
+    });
+}
+
+#[test]
 fn an_added_model_survives_its_site_before_any_worker_has_joined() {
     let Some(mut cluster) = Production::start_voters() else { return };
     let added = cluster.cli(&["model", "add", "v1", Model::toy().path.to_str().unwrap()]);
@@ -238,4 +268,15 @@ fn a_key_stops_at_its_limit_and_a_tenant_sees_only_its_usage() {
     assert!(own.contains(&format!("app,{0},{0},", ids.len())) && !own.contains("other"), "{own}");
     assert_eq!(cluster.http(STANDBY, &other, "/api/v1/usage?tenant=app", None).0, 403);
     assert_eq!(cluster.http(STANDBY, &other, "/api/v1/scaling", None).0, 403);
+}
+
+#[test]
+fn a_keys_limit_counts_the_jobs_of_all_nodes_together() {
+    let Some(cluster) = toy() else { return };
+    cluster.cli(&["key", "limit", "app", "--images-per-day", "1"]).ok();
+    let post = |node| cluster.http(node, &cluster.app_key, "/api/v1/jobs", Some(&plain("a cat"))).0;
+    let statuses = Production::NODES.map(post);
+    let count = |status| statuses.iter().filter(|it| **it == status).count();
+    // The limit starts again at midnight, which this test may cross once.
+    assert!((1..=2).contains(&count(202)) && count(202) + count(429) == 3, "{statuses:?}");
 }

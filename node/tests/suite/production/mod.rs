@@ -1,6 +1,7 @@
 //! The features together, in the production layout.
 
 mod access;
+mod bad_jobs;
 mod day_two;
 mod dial_out;
 mod disaster;

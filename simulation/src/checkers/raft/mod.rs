@@ -15,7 +15,7 @@
 //! | quorum intersection | two memberships that follow one another have no disjoint quorums; a peer counts by one that holds | Raft 6; I18 | `quorums` |
 //!
 //! Sources: D. Ongaro and J. Ousterhout, "In search of an understandable consensus algorithm" (2014);
-//! ids such as I1 are defined in docs/internals/simulation.md.
+//! ids such as I1 are defined in docs/reference/guarantees.md.
 
 mod acknowledged;
 mod cluster;

@@ -103,6 +103,23 @@ fn the_last_stable_worker_is_not_made_the_canary_and_the_rollout_times_out() {
 }
 
 #[test]
+fn a_waiting_job_is_cancelled_when_its_version_goes_out_of_service() {
+    let mut world = World::rolling_out();
+    world.probe();
+    let pinned = Submit { model: Some(manifest(1).label().clone()), ..submit(1) };
+    world.apply(&[Command::Submit(pinned)]);
+    let phase = |world: &World| world.state.job(JobId(1)).expect("it was accepted").phase;
+    let number = world.lead_for(1, &[2]).number;
+    assert_eq!(phase(&world), Phase::Queued);
+
+    for step in [RolloutStep::Promote, RolloutStep::Finish] {
+        world.change(RegistryChange::Advance(number, step));
+    }
+    world.lead_for(1, &[]);
+    assert_eq!(phase(&world), Phase::Cancelled);
+}
+
+#[test]
 fn a_canary_that_is_left_alone_is_released() {
     let mut world = World::rolling_out();
     world.set_number("models.canary_jobs_min", 1);

@@ -37,6 +37,16 @@ fn a_job_waits_for_the_worker_that_could_run_it_until_one_like_it_joins() {
 }
 
 #[test]
+fn a_job_fails_once_the_wait_for_the_worker_that_could_run_it_has_ended() {
+    let mut rig = declined_after("remove n5", "large");
+    rig.run("stop-awaiting n5");
+    assert_eq!(rig.placed(&[4]), [(1, 4)]);
+
+    rig.attempt(1, 4, "lack", "error=no-sdxl");
+    assert_eq!(rig.job(1).phase, Phase::Failed);
+}
+
+#[test]
 fn a_worker_that_reported_only_its_catalog_is_replaced_by_one_with_that_catalog() {
     let mut rig = Rig::at_level(26);
     let awaited = |rig: &Rig| rig.state.pool("studio").expect("it stays").awaited.len();
