@@ -166,7 +166,9 @@ fn check_disks(
     plan: RolloutPlan,
     alive: &BTreeSet<NodeId>,
 ) -> Result<RegistryChange, Status> {
-    let workers = state.registry().nodes.iter().filter(|(node, _)| alive.contains(node));
+    let takes_part =
+        |node: &NodeId| alive.contains(node) && state.node(*node).is_some_and(|it| it.is_open());
+    let workers = state.registry().nodes.iter().filter(|(node, _)| takes_part(node));
     let full = Vec::from_iter(workers.clone().filter_map(|(node, models)| {
         let fault = models.fault.as_ref()?;
         ((fault.version, fault.kind) == (plan.to, StorageFaultKind::Disk)).then_some((node, fault))
