@@ -2,8 +2,10 @@
 //! more and says why, nothing is deleted, and the others go on.
 
 use std::fs;
+use std::io::Read;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -60,19 +62,25 @@ fn a_batch_moves_on_when_the_leaders_disk_fails() {
     });
 }
 
-/// Blocks every write to a disk until it is dropped.
-struct Frozen<'a>(&'a Disk);
+/// Blocks every write to a disk until it is dropped. A process of its own thaws the disk when its
+/// input closes, so also if the test is killed.
+struct Frozen(Child);
 
-impl Frozen<'_> {
-    fn new(disk: &Disk) -> Frozen<'_> {
-        assert!(Command::new("fsfreeze").arg("-f").arg(&disk.place).status().unwrap().success());
-        Frozen(disk)
+impl Frozen {
+    fn new(disk: &Disk) -> Frozen {
+        let script = r#"fsfreeze -f "$0" && echo && read _; fsfreeze -u "$0""#;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]).arg(&disk.place).process_group(0);
+        let mut child = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).expect("the disk is frozen");
+        Frozen(child)
     }
 }
 
-impl Drop for Frozen<'_> {
+impl Drop for Frozen {
     fn drop(&mut self) {
-        drop(Command::new("fsfreeze").arg("-u").arg(&self.0.place).status());
+        // Waiting closes the input.
+        drop(self.0.wait());
     }
 }
 

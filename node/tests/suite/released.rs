@@ -177,7 +177,7 @@ fn assert_erased_jobs_are_not_served(cluster: &Cluster, expected: &Path) {
         let id = fs::read_to_string(expected.join(name)).unwrap();
         for path in [format!("jobs/{}", id.trim()), format!("jobs/{}/images/0", id.trim())] {
             let response = json(&curl(cluster, &path, &["--no-fail"]));
-            assert!(response["error"]["code"].is_string(), "{name}: {response}");
+            assert_eq!(response["error"]["code"], "not_found", "{name}: {response}");
         }
     }
 }
