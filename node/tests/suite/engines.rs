@@ -97,6 +97,20 @@ async fn a_machine_that_draws_otherwise_than_before_is_not_drawn_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_engine_that_restarts_repeats_its_self_test() {
+    let cluster = Cluster::start(Setup { peers: 1, ..Setup::default() });
+    cluster.ready(1).await;
+    let mut records = fs::read_dir(cluster.data_of(1).join("self-test")).unwrap();
+    let record = records.next().expect("the first self-test is recorded").unwrap().path();
+    fs::remove_file(&record).unwrap();
+
+    cluster.signal_engine(1, Signal::KILL);
+
+    cluster.client().run(&picture(PROMPT, 7, 2), |_, _| ()).await.unwrap();
+    assert!(record.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_base_model_gets_default_guidance_also_through_a_node_without_an_engine() {
     let directory = tempfile::tempdir().unwrap();
     let model = directory.path().join("base");

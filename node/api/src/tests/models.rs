@@ -8,7 +8,7 @@ use atelier_state::registry::{
     Blob, Manifest, NodeModels, RegistryChange, Rollback, RollbackCause, RolloutStep, StorageFault,
     StorageFaultKind, VariantOrigin,
 };
-use atelier_state::{Fail, RegisterNode, State, features};
+use atelier_state::{Fail, RegisterNode, SetNode, State, features};
 use wire::rollout::Phase;
 
 const NODE: NodeId = NodeId(1);
@@ -306,6 +306,52 @@ async fn a_full_disk_is_reported_and_prevents_another_rollout() {
         let request = wire::StartRolloutRequest { dry_run, ..rollout_of("v2") };
         assert_eq!(refusal(world.start(request).await), conflict("rollout_disk_fault"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_starts_beside_a_full_disk_only_if_a_live_worker_can_store_the_version() {
+    let world = two_versions().await;
+    let number = world.start(rollout_of("v2")).await.expect("accepted").number;
+    world.probe(number);
+    world.promote(number).await.expect("accepted");
+    world.advance(number, RolloutStep::Finish);
+    let report = |node, is_full: bool| {
+        let (version, detail) = (manifest(1).id(), "9 bytes needed, 1 free".to_owned());
+        let fault =
+            is_full.then_some(StorageFault { version, kind: StorageFaultKind::Disk, detail });
+        let models = NodeModels { fault, ..NodeModels::default() };
+        world.change(RegistryChange::Report(node, Some(models)));
+    };
+    let drain = |node, draining| {
+        let (labels_set, labels_removed, author) = Default::default();
+        let set = SetNode { node, draining: Some(draining), labels_set, labels_removed, author };
+        assert_eq!(world.log.apply(&[Command::SetNode(set)]).replies, [Reply::Done]);
+    };
+    let refused = conflict("rollout_disk_fault");
+
+    let other = NodeId(2);
+    world.log.status.send_modify(|status| status.learners.extend([other]));
+    world.register(other.0);
+    report(NODE, true);
+    report(other, false);
+    assert_eq!(refusal(world.roll_back(number, 0).await), refused, "the other is not alive");
+
+    let (liveness, now) = (&world.gateway.parts.leader.liveness, world.gateway.parts.clock.now());
+    let (running, vitals) = (Vec::new(), Vitals::default());
+    let beat = Beat { node: other, incarnation: 1, running, features: 1, wall_ms: 0, vitals };
+    liveness.lead(now, LogIndex(0));
+    liveness.beat(now, beat);
+    report(other, true);
+    assert_eq!(refusal(world.roll_back(number, 0).await), refused, "both are full");
+
+    report(other, false);
+    drain(other, true);
+    assert_eq!(refusal(world.roll_back(number, 0).await), refused, "the other is drained");
+
+    drain(other, false);
+    assert_eq!(refusal(world.start(rollout_of("v1")).await), refused, "a rollout is still refused");
+    let revert = world.roll_back(number, 0).await.expect("accepted");
+    assert_eq!((revert.reverts, &revert.to), (true, &manifest(1).id().to_string()));
 }
 
 #[tokio::test]

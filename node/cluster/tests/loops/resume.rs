@@ -136,6 +136,27 @@ async fn a_crashed_engine_goes_on_from_the_checkpoint_here() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_three_seconds_for_a_step_and_then_leaves_the_last_checkpoint() {
+    for (step_left_ms, resumes_at) in [(2_900, 4), (3_100, 3)] {
+        let (cluster, peer) = alone();
+        let engines = [FakeEngine::new(9, ms(10_000)), FakeEngine::new(9, ms(1))];
+        let (leave, worker) =
+            peer.work_as(Some(engines[0].clone()), |settings| settings.checkpoint_steps = 2);
+        cluster.apply(Command::Submit(submit(1)));
+        stood_at(&peer, 0, 2).await;
+
+        tokio::time::sleep(ms(10_000 - step_left_ms)).await;
+        leave.cancel();
+        worker.await.unwrap();
+        assert_eq!(cluster.job(JOB).phase.name(), "queued", "the worker has returned its lease");
+
+        let _next = peer.work(Some(engines[1].clone()));
+        assert_eq!(cluster.phase(JOB, "succeeded").await.attempts.len(), 0);
+        assert_eq!(engines[1].first_steps(), [(0, resumes_at)]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_checkpoint_of_another_class_or_order_is_not_gone_on_from() {
     let (cluster, peer) = alone();
     let Submit { kind, parameters, .. } = submit(1);

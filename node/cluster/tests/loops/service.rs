@@ -10,6 +10,8 @@ use atelier_proto::peer::v1::{
     LivenessRequest, ProposeRequest, PutArtifactChunk, WatchProgressRequest,
 };
 use atelier_state::{AllocateNode, Author, Command, NodeId, RegisterNode, RemoveNode, Reply};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -239,4 +241,24 @@ async fn nonsense_is_an_invalid_argument() {
         assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     }
     peer.end().await;
+}
+
+/// The client calls the service directly, because paused time does not wait for a socket.
+#[tokio::test(start_paused = true)]
+async fn an_arriving_image_must_advance_by_256_kib_a_minute() {
+    const CHUNKS: usize = 40;
+    let data = Bytes::from(vec![7; 64 * 1024]);
+    let digest = atelier_artifacts::digest_of(&data.repeat(CHUNKS).into()).await;
+    let digest = Bytes::copy_from_slice(&digest.0);
+    let chunk = PutArtifactChunk { digest, data, cluster: name(), owners: Vec::new() };
+    let peer = TestPeer::new(PerfectCluster::new(Leads::Everyone).log(1));
+    let mut client = PeerClient::new(peer.service().server());
+
+    for (pause_ms, expected) in [(15_100, Some(Code::DeadlineExceeded)), (14_900, None)] {
+        let chunks = stream::iter(vec![chunk.clone(); CHUNKS]).then(move |chunk| async move {
+            tokio::time::sleep(ms(pause_ms)).await;
+            chunk
+        });
+        assert_eq!(client.put_artifact(chunks).await.err().map(|it| it.code()), expected);
+    }
 }

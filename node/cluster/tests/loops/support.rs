@@ -547,9 +547,8 @@ impl TestPeer {
         (end, task)
     }
 
-    /// Serves the `Peer` service on a listener of the loopback.
-    pub fn serve(&self, listener: tokio::net::TcpListener) {
-        let service = PeerService::new(PeerServiceParts {
+    pub fn service(&self) -> PeerService {
+        PeerService::new(PeerServiceParts {
             door: None,
             promote: false,
             cluster: CLUSTER.to_owned(),
@@ -562,10 +561,14 @@ impl TestPeer {
             awaited: Arc::default(),
             clock: self.clock.clone(),
             engine: None,
-        });
+        })
+    }
+
+    /// Serves the `Peer` service on a listener of the loopback.
+    pub fn serve(&self, listener: tokio::net::TcpListener) {
         let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
         let end = self.shutdown.clone().cancelled_owned();
-        let server = tonic::transport::Server::builder().add_service(service.server());
+        let server = tonic::transport::Server::builder().add_service(self.service().server());
         let server = server.add_service(self.artifacts.inventory_server());
         let serving = server.serve_with_incoming_shutdown(incoming, end);
         self.keep(tokio::spawn(async move { serving.await.expect("the loopback serves") }));

@@ -130,3 +130,22 @@ async fn a_key_cannot_have_a_tenant_that_jobs_refuse() {
     let refused = door.gateway.access.generate_key(&context, request).await.expect_err("refused");
     assert!(refused.message().contains("control character"), "{refused}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_below_64_kib_a_second_gives_way_to_a_request_that_waits() {
+    for (kib_per_s, expected) in [(64, false), (63, true)] {
+        let clock = atelier_ports::testing::TokioClock(tokio::time::Instant::now());
+        let clock: Arc<dyn atelier_ports::Clock> = Arc::new(clock);
+        let intake = crate::Intake::new(crate::Senders::Clients, clock.clone());
+        let [sender, waiter] = ["sender", "waiter"].map(|name| intake.pieces.of(name));
+        let mut upload = intake.pace.begins(&clock, sender, 0, || ());
+
+        let mut has_given_way = false;
+        for _ in 0..600 {
+            tokio::time::advance(Duration::from_secs(1)).await;
+            upload.moved(kib_per_s * 1024);
+            has_given_way |= intake.pace.make_room(clock.now(), &waiter, 1);
+        }
+        assert_eq!(has_given_way, expected, "at {kib_per_s} KiB/s");
+    }
+}

@@ -2,7 +2,7 @@
 
 use atelier_net::system::{SystemEntropy, TonicDial};
 use atelier_ports::view::View;
-use atelier_ports::{Log, ProposeError, Proposed, RaftStatus};
+use atelier_ports::{Log, ProposeError, Proposed, RaftStatus, Store};
 use atelier_raft::{RaftNode, RaftOptions, StartError};
 use atelier_state::{Command, JobId, LogIndex, NodeId, Submit};
 use atelier_storage::{OpenError, RewriteBounds, SledStore};
@@ -104,6 +104,10 @@ impl Cluster {
 
     /// The same under a lineage of the cluster.
     pub(crate) async fn start_as(&mut self, id: u64, cluster: &str) {
+        self.start_on(id, cluster, Arc::new(self.store(id))).await;
+    }
+
+    pub(crate) async fn start_on(&mut self, id: u64, cluster: &str, store: Arc<dyn Store>) {
         let place = self.places.get(&id).copied();
         let place = place.unwrap_or_else(|| "127.0.0.1:0".parse().expect("an address"));
         let server = tokio::runtime::Builder::new_multi_thread()
@@ -115,7 +119,7 @@ impl Cluster {
         self.places.insert(id, listener.local_addr().expect("a local address"));
         let mut options = RaftOptions::new(NodeId(id), cluster, self.address(id));
         (self.tune)(&mut options);
-        let node = start_node(options, &self.path(id)).await.expect("start");
+        let node = start_node_on(options, store).await.expect("start");
         let serving = Server::builder()
             .add_service(node.service())
             .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)));
@@ -214,7 +218,13 @@ async fn bind(place: SocketAddr) -> TcpListener {
 
 /// Opens a directory and starts a node; waits for a process's former self to let go of the directory.
 pub(crate) async fn start_node(options: RaftOptions, path: &Path) -> Result<RaftNode, StartError> {
-    let store = Arc::new(open(path));
+    start_node_on(options, Arc::new(open(path))).await
+}
+
+async fn start_node_on(
+    options: RaftOptions,
+    store: Arc<dyn Store>,
+) -> Result<RaftNode, StartError> {
     let entropy = SystemEntropy::open().expect("a source of entropy");
     RaftNode::start(options, store, Arc::new(TonicDial), &entropy).await
 }

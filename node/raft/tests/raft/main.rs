@@ -10,6 +10,7 @@ mod moved;
 mod ports;
 mod power;
 mod slow_link;
+mod stall;
 mod start;
 mod store;
 mod writer;

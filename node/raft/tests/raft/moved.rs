@@ -2,8 +2,10 @@
 
 use crate::harness::{Cluster, PATIENCE, calm, submit};
 use atelier_ports::Log;
+use atelier_proto::peer::v1::{self as pb, raft_client::RaftClient};
 use atelier_state::NodeId;
 use std::time::Duration;
+use tonic::transport::Channel;
 
 /// Announces the addresses of some nodes until each has its own in its membership.
 async fn announce(cluster: &Cluster, moved: &[u64]) {
@@ -73,4 +75,30 @@ async fn another_disk_cannot_take_a_members_place_at_a_new_address() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     assert_eq!(cluster.node(leader).status().borrow().addresses[&NodeId(follower)], recorded);
+}
+
+/// The node has its own runtimes, so only the reader of the report sees the paused time.
+#[tokio::test]
+async fn a_clone_is_reported_for_a_day() {
+    const CLONE: &str = "http://127.0.0.1:1";
+    let mut cluster = Cluster::new(calm);
+    cluster.start(1).await;
+    let channel = Channel::from_shared(cluster.address(1)).expect("an address").connect_lazy();
+    let mut client = RaftClient::new(channel);
+    let ask = |prober| pb::DiskRequest {
+        cluster: "test".to_owned(),
+        to: 1,
+        prober,
+        ..Default::default()
+    };
+    let disk = client.disk(ask(None)).await.expect("it responds").into_inner().disk;
+    let prober =
+        pb::Prober { node: 1, disk, process: vec![7; 16].into(), address: CLONE.to_owned() };
+    client.disk(ask(Some(prober))).await.expect("it responds");
+
+    tokio::time::pause();
+    for (hours, expected) in [(23, Some(CLONE)), (1, None)] {
+        tokio::time::advance(Duration::from_hours(hours)).await;
+        assert_eq!(cluster.node(1).diagnosis().clone.as_deref(), expected);
+    }
 }

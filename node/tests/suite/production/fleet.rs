@@ -150,7 +150,9 @@ fn an_ephemeral_worker_with_a_full_disk_stops_no_rollout() {
         let model = copy_toy(&cluster.path(""), "v2");
         fill_tensor(&model, 0.5);
         cluster.cli(&["model", "add", "v2", model.to_str().unwrap()]).ok();
-        cluster.cli(&["model", "rollout", "v2", "--soak", "1s", "--wait"]).ok();
+        let rollout = cluster.cli(&["model", "rollout", "v2", "--soak", "1s", "--wait"]);
+        // The exit code says that one worker cannot load the new version.
+        assert!(rollout.code == 7 && rollout.text.contains("v2: succeeded"), "{}", rollout.text);
         assert!(full.log().contains("cannot store a model version"), "{}", full.log());
         assert!(generate() != old);
     });

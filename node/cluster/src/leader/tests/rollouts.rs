@@ -103,13 +103,42 @@ fn the_last_stable_worker_is_not_made_the_canary_and_the_rollout_times_out() {
 }
 
 #[test]
+fn a_rollout_is_aborted_at_the_deadline_of_its_probes_its_canary_and_its_switch() {
+    for (phase, deadline_s, awaited) in [
+        (RolloutPhase::Probing, 60, "the probes"),
+        // The soak time is added.
+        (RolloutPhase::Canary, 61, "enough jobs; 0 succeeded"),
+        // Each of the two switched nodes has the whole timeout.
+        (RolloutPhase::Switching, 120, "the nodes to switch"),
+    ] {
+        let mut world = World::rolling_out();
+        world.set_number("models.phase_timeout_s", 60);
+        world.set_number("models.canary_jobs_min", 1);
+        let number = world.lead_for(1, &[1, 2]).number;
+        if phase != RolloutPhase::Probing {
+            world.probe();
+        }
+        if phase == RolloutPhase::Switching {
+            world.change(RegistryChange::Advance(number, RolloutStep::Promote));
+        }
+
+        assert_eq!(world.lead_for(deadline_s - 1, &[1, 2]).phase, phase);
+        let rollback = world.lead_for(1, &[1, 2]).rollback.clone().expect("it has timed out");
+        let detail = format!("timed out after {deadline_s} s while waiting for {awaited}");
+        assert_eq!((rollback.cause, rollback.detail), (RollbackCause::TimedOut, detail));
+        assert_eq!(world.state.registry().active, Some(manifest(1).id()));
+    }
+}
+
+#[test]
 fn a_waiting_job_is_cancelled_when_its_version_goes_out_of_service() {
     let mut world = World::rolling_out();
     world.probe();
-    let pinned = Submit { model: Some(manifest(1).label().clone()), ..submit(1) };
-    world.apply(&[Command::Submit(pinned)]);
-    let phase = |world: &World| world.state.job(JobId(1)).expect("it was accepted").phase;
-    let number = world.lead_for(1, &[2]).number;
+    // The first job takes the only slot on the stable version.
+    let pinned = |job| Submit { model: Some(manifest(1).label().clone()), ..submit(job) };
+    world.apply(&[1, 2].map(|job| Command::Submit(pinned(job))));
+    let phase = |world: &World| world.state.job(JobId(2)).expect("it was accepted").phase.clone();
+    let number = world.lead_for(1, &[1, 2]).number;
     assert_eq!(phase(&world), Phase::Queued);
 
     for step in [RolloutStep::Promote, RolloutStep::Finish] {

@@ -1,7 +1,9 @@
 //! The command for each error, kind of job and released feature level.
 
 use super::*;
-use atelier_state::{Command, FencingToken, JobId};
+use atelier_engine::text_to_image::JobSpec;
+use atelier_proto::client::v1 as wire;
+use atelier_state::{Command, Digest, FencingToken, JobId};
 
 const LEVELS: [u32; 6] = [6, 13, 17, 25, 26, 27];
 
@@ -112,5 +114,35 @@ fn each_error_of_each_kind_of_job_has_its_command_at_each_level() {
                 );
             }
         }
+    }
+}
+
+/// Only the errors that are blamed on a worker count towards its circuit breaker.
+#[test]
+fn an_error_of_a_job_with_a_controlnet_is_not_blamed_on_a_healthy_worker() {
+    let command = |control: Option<wire::Control>, level: u32| {
+        let asked = wire::TextToImage { prompt: "a cat".to_owned(), control, ..Default::default() };
+        let spec = JobSpec::new(asked).expect("valid");
+        let job = Assignment {
+            job: JobId(1),
+            token: FencingToken(2),
+            kind: spec.kind().to_owned(),
+            parameters: spec.encode(),
+            number: 1,
+            failures: 0,
+            submitted_ms: 0,
+            trace: None,
+        };
+        let (case, error) =
+            (Case { level, ..Case::of(&job, &Part::default(), false) }, error_of("healthy"));
+        let fitness = case.needs_examination(&error).then_some(Fitness::Healthy);
+        describe(&case.ending(&error, fitness, 3).expect("it ends").command_at(level, false))
+    };
+    let file = Some(wire::Blob { digest: Digest([3; 32]).to_string(), bytes: 9 });
+    let control = wire::Control { image: Digest([4; 32]).to_string(), file, ..Default::default() };
+
+    assert_eq!(command(None, 25), "End:Worker");
+    for level in 25..=atelier_state::limits::FEATURES {
+        assert_eq!(command(Some(control.clone()), level), "End:Presumed", "at level {level}");
     }
 }

@@ -7,7 +7,9 @@ use atelier_testing::polling::until;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 /// The watchdog's second. Other waits of exactly one second are shortened too.
@@ -26,6 +28,16 @@ struct FaultyPorts {
     entropy: Arc<dyn Entropy>,
     dial: Arc<dyn Dial>,
     fault: Mutex<Option<Fault>>,
+    /// The time that has passed without the process, and that its clocks show.
+    paused_ms: AtomicU64,
+    checks: Option<Checks>,
+}
+
+/// Gets a sender for each of the watchdog's sleeps, which lasts until that sender is used.
+type Checks = mpsc::UnboundedSender<oneshot::Sender<()>>;
+
+fn is_on_raft_thread() -> bool {
+    std::thread::current().name().is_some_and(|it| it.starts_with("raft-"))
 }
 
 impl FaultyPorts {
@@ -40,11 +52,11 @@ impl FaultyPorts {
 
 impl Clock for FaultyPorts {
     fn now(&self) -> Duration {
-        self.clock.now()
+        self.clock.now() + Duration::from_millis(self.paused_ms.load(Ordering::Relaxed))
     }
 
     fn wall_ms(&self) -> u64 {
-        self.clock.wall_ms()
+        self.clock.wall_ms() + self.paused_ms.load(Ordering::Relaxed)
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
@@ -52,6 +64,15 @@ impl Clock for FaultyPorts {
             assert!(!self.has(Fault::PanicIn(task)), "injected");
             while self.has(Fault::Block(task)) {
                 std::thread::sleep(CHECK);
+            }
+        }
+        if let Some(checks) = &self.checks
+            && duration == Duration::from_secs(1)
+            && is_on_raft_thread()
+        {
+            let (wake, woken) = oneshot::channel();
+            if checks.send(wake).is_ok() {
+                return woken.map(drop).boxed();
             }
         }
         self.clock.sleep(if duration == Duration::from_secs(1) { CHECK } else { duration })
@@ -68,8 +89,7 @@ impl Entropy for FaultyPorts {
 
 impl Dial for FaultyPorts {
     fn line(&self, address: &str, purpose: Purpose) -> Result<Line, DialError> {
-        let is_raft = std::thread::current().name().is_some_and(|it| it.starts_with("raft-"));
-        assert!(!is_raft || !self.has(Fault::PanicInRaft), "injected");
+        assert!(!is_on_raft_thread() || !self.has(Fault::PanicInRaft), "injected");
         self.dial.line(address, purpose)
     }
 }
@@ -85,6 +105,10 @@ struct Rig {
 
 impl Rig {
     async fn start(size: u64) -> Rig {
+        Rig::start_with(size, Config::default().jobs.lease_ms, None).await
+    }
+
+    async fn start_with(size: u64, lease_ms: u64, checks: Option<Checks>) -> Rig {
         let data = TempDir::new().expect("a directory");
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a thread");
@@ -99,7 +123,9 @@ impl Rig {
         };
         let peers: Vec<_> = (1..).zip(&sockets).map(member).collect();
 
-        let first = start_faulty(config(1, data.path(), peers.clone()), sockets.remove(0));
+        let mut first = config(1, data.path(), peers.clone());
+        first.jobs.lease_ms = lease_ms;
+        let first = start_faulty(first, sockets.remove(0), checks);
         let (one, ports) = runtime.spawn(first).await.expect("no panic");
         let mut others = Vec::new();
         for (id, sockets) in (2..).zip(sockets) {
@@ -158,11 +184,16 @@ impl Drop for Rig {
     }
 }
 
-async fn start_faulty(config: Config, listeners: Listeners) -> (Running, Arc<FaultyPorts>) {
+async fn start_faulty(
+    config: Config,
+    listeners: Listeners,
+    checks: Option<Checks>,
+) -> (Running, Arc<FaultyPorts>) {
     let engine = Arc::new(PaperEngine::new(Duration::from_millis(20)));
     let outside = Outside::open(&config, Some(engine)).await.expect("a new directory opens");
     let Outside { clock, entropy, dial, .. } = outside;
-    let ports = Arc::new(FaultyPorts { clock, entropy, dial, fault: Mutex::default() });
+    let (fault, paused_ms) = Default::default();
+    let ports = Arc::new(FaultyPorts { clock, entropy, dial, fault, paused_ms, checks });
     let outside =
         Outside { clock: ports.clone(), entropy: ports.clone(), dial: ports.clone(), ..outside };
 
@@ -170,6 +201,37 @@ async fn start_faulty(config: Config, listeners: Listeners) -> (Running, Arc<Fau
     let address = format!("http://{}", peer.grpc_address().expect("it listens"));
     let channel = Channel::from_shared(address).expect("an address").connect_lazy();
     (Running { peer, config, client: AtelierClient::new(channel) }, ports)
+}
+
+/// A sole voter whose control loop has ended, and whose watchdog checks only when it is told to.
+struct Stepped {
+    rig: Rig,
+    sleeps: mpsc::UnboundedReceiver<oneshot::Sender<()>>,
+    wake: Option<oneshot::Sender<()>>,
+}
+
+impl Stepped {
+    async fn start(lease_ms: u64) -> Stepped {
+        let (checks, mut sleeps) = mpsc::unbounded_channel();
+        let rig = Rig::start_with(1, lease_ms, Some(checks)).await;
+        assert_runs_a_job(&rig.one).await;
+        rig.leader_task().abort();
+        until("the leader's task ends", async || rig.leader_task().is_finished()).await;
+
+        let wake = timeout(SOON, sleeps.recv()).await.expect("the watchdog sleeps");
+        let mut stepped = Stepped { rig, sleeps, wake };
+        // This check sees the loop's last iterations.
+        assert!(!stepped.is_stalled_after(1).await);
+        stepped
+    }
+
+    async fn is_stalled_after(&mut self, checks: u32) -> bool {
+        for _ in 0..checks {
+            self.wake.take().expect("the watchdog sleeps").send(()).expect("it runs");
+            self.wake = timeout(SOON, self.sleeps.recv()).await.expect("the check ends");
+        }
+        self.rig.one.peer.servers.front.is_stalled.load(Ordering::Relaxed)
+    }
 }
 
 async fn assert_runs_a_job(node: &Running) {
@@ -238,8 +300,7 @@ async fn a_leader_whose_only_thread_is_blocked_gives_up_leadership_and_can_recov
     rig.ports.set(Some(Fault::Block(rig.leader_task().id())));
 
     let is_stalled = &rig.one.peer.servers.front.is_stalled;
-    until("the stall is noticed", async || is_stalled.load(std::sync::atomic::Ordering::Relaxed))
-        .await;
+    until("the stall is noticed", async || is_stalled.load(Ordering::Relaxed)).await;
     rig.another_leads().await;
 
     rig.ports.set(None);
@@ -256,6 +317,30 @@ async fn a_stalled_sole_voter_fails_livez_and_then_exits() {
     assert!(response.starts_with("HTTP/1.1 503") && response.contains("no progress"), "{response}");
 
     assert_eq!(rig.failure().await, r#"background task "leader loops" made no progress for 60 s"#);
+}
+
+#[tokio::test]
+async fn the_limits_of_a_stall_grow_by_an_eighth_of_the_lease_time() {
+    let mut node = Stepped::start(9_000).await;
+
+    assert!(!node.is_stalled_after(10).await);
+    assert!(node.is_stalled_after(1).await);
+
+    // From here on the watchdog checks by itself.
+    drop((node.sleeps, node.wake));
+    let failure = node.rig.failure().await;
+    assert_eq!(failure, r#"background task "leader loops" made no progress for 61 s"#);
+}
+
+#[tokio::test]
+async fn a_pause_of_the_process_counts_as_one_second_of_a_stall() {
+    let mut node = Stepped::start(3_000).await;
+
+    node.rig.ports.paused_ms.store(3_600_000, Ordering::Relaxed);
+
+    assert!(!node.is_stalled_after(9).await);
+    assert_eq!(node.rig.one.peer.failed().now_or_never(), None);
+    assert!(node.is_stalled_after(1).await);
 }
 
 #[tokio::test]
