@@ -73,3 +73,35 @@ impl Stall {
         others.into_iter().max_by_key(|(_, matched)| *matched).map(|(node, _)| node)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Membership, StoredMembership};
+    use openraft::impls::leader_id_adv::LeaderId;
+    use std::sync::Arc;
+
+    /// Node 1 leads and waits for entry 101. Node 2, which it needs for that, has reached `matched`.
+    fn metrics(matched: u64) -> RaftMetrics<TypeConfig> {
+        let at = |index| Some(LogId::new(LeaderId { term: 1, node_id: 1 }, index));
+        let addresses = BTreeMap::from([(1, String::new()), (2, String::new())]);
+        let voters = Membership::new(vec![[1, 2].into()], addresses).expect("a membership");
+        let mut metrics = RaftMetrics::new_initial(1);
+        metrics.membership_config = Arc::new(StoredMembership::new(at(0), voters));
+        (metrics.local_committed, metrics.last_log_index) = (at(100), Some(101));
+        metrics.replication = Some([(1, at(101)), (2, at(matched))].into());
+        metrics
+    }
+
+    #[test]
+    fn a_stalled_leader_stays_for_as_long_as_a_voter_catches_up() {
+        let mut stall = Stall::new(1_000, 1_000);
+        for matched in 1..=20 {
+            assert_eq!(stall.tick(&metrics(matched), |_| true), None);
+        }
+        assert!(stall.is_stalled());
+
+        let successors = [(); 6].map(|()| stall.tick(&metrics(20), |_| true));
+        assert_eq!(successors, [None, None, None, None, None, Some(2)]);
+    }
+}
