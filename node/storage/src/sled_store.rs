@@ -82,7 +82,9 @@ pub enum OpenError {
     #[error("{0} is used by another process; end that one first")]
     Busy(String),
     /// The system refused.
-    #[error("{place} cannot be opened: {reason}; check the disk and its permissions")]
+    #[error(
+        "{place} cannot be opened: {reason}; check the disk, its free space and its permissions"
+    )]
     Io {
         /// Which tree.
         place: String,
