@@ -19,13 +19,13 @@ impl Names {
         for (path, text) in sources() {
             names.tests.extend(rust_tests(&text));
             if path.starts_with("simulation/src/") {
-                names.simulation += text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+                names.simulation += text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(&text);
             }
         }
-        for entry in fs::read_dir(root().join("client/python/tests")).unwrap() {
-            let path = entry.unwrap().path();
+        for entry in fs::read_dir(root().join("client/python/tests")).expect("a folder") {
+            let path = entry.expect("an entry").path();
             if path.extension().is_some_and(|extension| extension == "py") {
-                names.tests.extend(python_tests(&fs::read_to_string(path).unwrap()));
+                names.tests.extend(python_tests(&fs::read_to_string(path).expect("a source")));
             }
         }
         names
@@ -82,7 +82,7 @@ fn property_ids(text: &str) -> BTreeSet<&str> {
 }
 
 fn read(page: &str) -> String {
-    fs::read_to_string(root().join(page)).unwrap()
+    fs::read_to_string(root().join(page)).expect("a page of the manual")
 }
 
 #[test]
