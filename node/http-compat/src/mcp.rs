@@ -12,10 +12,10 @@ mod tools;
 
 use self::call::{Call, Update};
 use self::envelope::{Envelope, INVALID_PARAMS, METHOD_NOT_FOUND, VERSIONS};
-use crate::error::Problem;
+use crate::error::{Problem, schema_at};
 use crate::request::{BODY_BYTES_MAX, HttpRequest};
-use crate::routes::{EVENT_STREAM, Route, post};
-use crate::schema::{any, events, map};
+use crate::routes::{EVENT_STREAM, JSON, Route, post};
+use crate::schema::{Schema, any, any_of, choice, events, map, record};
 use crate::{HttpState, ok, sse};
 use atelier_api::limits::fair_semaphore::{CALLER, caller};
 use axum::extract::{Request, State};
@@ -30,13 +30,18 @@ const CACHE_MS: u64 = 3_600_000;
 pub(super) fn routes() -> Vec<Route> {
     let message = || map(any()).about("A JSON-RPC message");
     let progress = || events("With a progressToken: notifications/progress, then the response");
+    let error: fn() -> Schema = || {
+        let json_rpc = record([("jsonrpc", choice(&["2.0"])), ("error", map(any()))]);
+        any_of(schema_at("/mcp"), json_rpc.with("additionalProperties", true))
+    };
     vec![
         post("/mcp", serve)
             .named("mcp", "The Model Context Protocol, with tools that generate images")
             .for_tenant()
             .body(message)
             .returns(message)
-            .returns_as(EVENT_STREAM, progress),
+            .returns_as(EVENT_STREAM, progress)
+            .response("default", "An error", Some((JSON, error))),
     ]
 }
 

@@ -86,6 +86,14 @@ async fn the_contracts_bounds_are_those_that_are_enforced() {
     }
 }
 
+/// Every response of these tests is checked against the document.
+#[tokio::test(start_paused = true)]
+async fn the_document_describes_the_json_rpc_errors_of_mcp() {
+    let response = door().post("/mcp", &json!([])).await;
+    assert_eq!(response.status, StatusCode::BAD_REQUEST);
+    assert_eq!(response.json()["jsonrpc"], "2.0");
+}
+
 #[test]
 #[should_panic(expected = "is not as /openapi.json has it")]
 fn an_answer_with_a_field_that_the_contract_has_not_is_found() {
