@@ -22,7 +22,7 @@ def programs() -> Path:
 @pytest.fixture(scope="session")
 def vae() -> AutoencoderKL:
     """The unconverted VAE, so that a comparison with it also checks the conversion."""
-    return AutoencoderKL.from_pretrained(hub.download(hub.VAE))
+    return AutoencoderKL.from_pretrained(hub.cached(hub.VAE))
 
 
 @pytest.fixture(scope="session")

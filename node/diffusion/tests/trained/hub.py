@@ -14,16 +14,16 @@ FILES = {
 }
 
 
-def download(repository: str) -> Path:
-    """Returns the directory of a model in the hub's cache."""
-    (directory,) = {Path(hf_hub_download(repository, name)).parent for name in FILES[repository]}
-    return directory
+def cached(repository: str) -> Path:
+    """Returns the directory of a model that this script has downloaded, without a request."""
+    return Path(hf_hub_download(repository, "config.json", local_files_only=True)).parent
 
 
 if __name__ == "__main__":
     try:
-        for repository in FILES:
-            download(repository)
+        for repository, names in FILES.items():
+            for name in names:
+                hf_hub_download(repository, name)
     except (HfHubHTTPError, LocalEntryNotFoundError) as error:
         print(f"cannot download {repository}: {error}", file=sys.stderr)
         sys.exit(77)

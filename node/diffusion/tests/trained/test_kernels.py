@@ -36,7 +36,7 @@ INT8_RATIO_MAX = 0.6
 
 @pytest.fixture(scope="module")
 def source() -> Path:
-    return hub.download(hub.LANGUAGE_MODEL)
+    return hub.cached(hub.LANGUAGE_MODEL)
 
 
 @pytest.fixture(scope="module")
