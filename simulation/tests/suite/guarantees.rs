@@ -36,9 +36,24 @@ impl Names {
         if name.contains('_') {
             self.tests.contains(name)
         } else {
-            self.simulation.contains(&format!("\"{name}\""))
+            has_checker(&self.simulation, name)
         }
     }
+}
+
+/// Whether `source` reports violations under `name`. The same string may also be a JSON key or a
+/// label, which must not stand in for a checker that was removed.
+fn has_checker(source: &str, name: &str) -> bool {
+    source.match_indices(&format!("\"{name}\"")).any(|(start, quoted)| {
+        let before = source[..start].trim_end();
+        let after = &source[start + quoted.len()..];
+
+        let is_named = before.ends_with("name:") || before.ends_with("broken(");
+        let has_detail = after
+            .strip_prefix(',')
+            .is_some_and(|rest| rest.trim_start().starts_with(char::is_alphabetic));
+        is_named || (before.ends_with('(') && has_detail)
+    })
 }
 
 fn rust_tests(text: &str) -> Vec<String> {
@@ -107,6 +122,28 @@ fn a_missing_name_or_a_function_that_is_no_test_is_found() {
         "no test or checker is called rust_tests",
     ];
     assert_eq!(faults(page, &Names::of_workspace()), expected);
+}
+
+#[test]
+fn a_string_that_reports_no_violation_is_no_checker() {
+    let reports = [
+        r#"Property { name: "inputs", checker }"#,
+        r#"return Err(("inputs", detail));"#,
+        r#"check(history).map_err(broken("inputs"))"#,
+    ];
+    for source in reports {
+        assert!(has_checker(source, "inputs"), "{source}");
+    }
+
+    let others = [
+        r#"json!({ "inputs": inputs })"#,
+        r#"Call::Inputs => "inputs","#,
+        r#"("inputs", &["an event"])"#,
+        r#"const LEFT_OUT: [&str; 2] = ["inputs", "order"];"#,
+    ];
+    for source in others {
+        assert!(!has_checker(source, "inputs"), "{source}");
+    }
 }
 
 #[test]
