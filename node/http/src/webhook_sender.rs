@@ -13,12 +13,10 @@ use reqwest::{Client, redirect};
 use serde_json::json;
 use std::error::Error;
 use std::time::{Duration, UNIX_EPOCH};
+use time::UtcDateTime;
 use tokio::sync::OnceCell;
 use tokio_rustls::rustls;
 use tower::ServiceExt;
-
-/// The end of the year 9999, after which RFC 3339 has no form.
-const TIMESTAMP_MS_MAX: u64 = 253_402_300_799_999;
 
 /// Delivers webhooks whenever this node leads. In a simulation, `line` replaces the network.
 ///
@@ -58,11 +56,10 @@ impl HttpSender {
         let signer = gateway.authenticator().webhook_signer().ok_or(Failure::NoClusterToken)?;
         let signer = signer.with_versions(&event.secret_versions);
         let links = self.http.links(&event.submitter);
-        let finished = UNIX_EPOCH + Duration::from_millis(job.finished_ms.min(TIMESTAMP_MS_MAX));
         let data = || Job::new(job, &picture_of(job), &links);
         let body = json!({
             "type": format!("job.{}", phase_name(job.phase())),
-            "timestamp": humantime::format_rfc3339_millis(finished).to_string(),
+            "timestamp": timestamp(job.finished_ms),
             "data": forwarded::with_base(&event.public_url, data),
         })
         .to_string();
@@ -88,6 +85,14 @@ impl HttpSender {
         let response = async { client.execute(request.try_into()?).await }.await;
         Ok(Response::from(response.map_err(|error| cause_of(&error))?).into_parts().0)
     }
+}
+
+/// Formats a time as RFC 3339 with milliseconds. That format ends with the year 9999.
+fn timestamp(unix_ms: u64) -> String {
+    let unix_ns = i128::from(unix_ms) * 1_000_000;
+    let at = UtcDateTime::from_unix_timestamp_nanos(unix_ns).unwrap_or(UtcDateTime::MAX);
+    let (hour, minute, second, millisecond) = at.as_hms_milli();
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{millisecond:03}Z", at.date())
 }
 
 fn client() -> Option<Client> {
@@ -119,6 +124,15 @@ fn retry_after(value: &HeaderValue, now_ms: u64) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_timestamp_always_has_milliseconds_and_a_year_of_four_digits() {
+        assert_eq!(timestamp(0), "1970-01-01T00:00:00.000Z");
+        assert_eq!(timestamp(1_709_168_523_004), "2024-02-29T01:02:03.004Z");
+        for late_ms in [253_402_300_799_999, 253_402_300_800_000, u64::MAX] {
+            assert_eq!(timestamp(late_ms), "9999-12-31T23:59:59.999Z");
+        }
+    }
 
     #[test]
     fn retry_after_is_seconds_or_a_future_date() {
