@@ -8,6 +8,10 @@ mod comfy {
     pub(crate) mod invariants;
     mod union;
 }
+#[expect(dead_code, reason = "a catalog has its own limit of values")]
+#[allow(unfulfilled_lint_expectations, reason = "only the serving crates disallow methods")]
+#[path = "../../../node/api/src/json.rs"]
+mod json;
 
 use comfy::invariants;
 

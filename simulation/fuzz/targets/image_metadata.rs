@@ -18,6 +18,9 @@ mod image_parameters {
     mod reader;
     mod recipe;
 }
+#[allow(unfulfilled_lint_expectations, reason = "only the serving crates disallow methods")]
+#[path = "../../../node/api/src/json.rs"]
+mod json;
 
 // The reader uses the API's catalog of messages. These stand-ins save compiling that crate.
 #[macro_export]
