@@ -212,10 +212,14 @@ fn pairs_of(line: &str) -> Vec<(String, String)> {
     {
         let behind = behind.trim_start();
         let mut quoted = serde_json::Deserializer::from_str(behind).into_iter::<Value>();
-        let (value, next) = match quoted.next() {
-            Some(Ok(Value::String(text))) => (text, &behind[quoted.byte_offset()..]),
-            Some(Ok(Value::Array(_) | Value::Object(_))) => {
-                let (json, next) = behind.split_at(quoted.byte_offset());
+        let parsed = quoted.next();
+        let (json, next) = behind.split_at(quoted.byte_offset());
+
+        // A plain value such as `[2024] ink` only begins as JSON.
+        let is_whole_value = next.trim_start().chars().next().is_none_or(|it| it == ',');
+        let (value, next) = match parsed {
+            Some(Ok(Value::String(text))) => (text, next),
+            Some(Ok(Value::Array(_) | Value::Object(_))) if is_whole_value => {
                 (json.to_owned(), next)
             }
             _ => {
@@ -273,6 +277,17 @@ mod tests {
         let recipe = "a poster. Steps: mix, Seed: sesame, Time: 5";
         for text in [&format!("{line}\na fox"), recipe, "Steps: 2, Seed: 7", ""] {
             assert!(!ends_in_parameters(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_value_that_only_begins_as_json_is_read_whole() {
+        for model in ["[2024] ink", "[]x c", "{}b", "[1, 2]", r#"{"a": 1, "b": 2}"#] {
+            for end in [", Seed: 42", " , Seed: 42"] {
+                let read = read(&format!("Steps: 9, Model: {model}{end}, Last: {model}"));
+                let values = ["Model", "Seed", "Last"].map(|key| read.get(key)?.as_str());
+                assert_eq!(values, [model, "42", model].map(Some));
+            }
         }
     }
 

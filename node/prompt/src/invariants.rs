@@ -66,7 +66,7 @@ mod tests {
 
         #[test]
         fn any_infotext_is_bounded_and_a_written_one_is_read_back(
-            text in r#"([a1éx,:"{}<>()\\ \n\r\x00]|Negative prompt:|Steps: 1, |<lora:a|1x1){0,24}"#
+            text in r#"([a1éx,:"{}<>()\[\]\\ \n\r\x00]|Negative prompt:|Steps: 1, |<lora:a|1x1){0,24}"#
         ) {
             check_infotext(&text);
         }
