@@ -1,6 +1,6 @@
 //! Checks authentication: an exposed open cluster, keys without TLS, and expiring keys.
 
-use crate::finding::{finding, joined, utc};
+use crate::finding::{finding, joined, rfc3339};
 use crate::thresholds::{DAY_MS, KEY_WARN_DAYS};
 use crate::{Visit, passed, text, warning};
 use atelier_proto::client::v1::{Finding, FindingLevel, Key, ListKeysReply, Member};
@@ -34,8 +34,8 @@ fn expiring(key: &Key, members: &[Member], now_ms: u64) -> Option<Finding> {
     let Key { name, role, expires_ms, .. } = key;
     let found = match expires_ms.saturating_sub(now_ms) {
         left_ms if *expires_ms == 0 || left_ms >= KEY_WARN_DAYS * DAY_MS => return None,
-        0 => text::key_expired_at(name, utc(*expires_ms)),
-        _ => text::key_expires_at(name, utc(*expires_ms)),
+        0 => text::key_expired_at(name, rfc3339(*expires_ms)),
+        _ => text::key_expires_at(name, rfc3339(*expires_ms)),
     };
     if role != "worker" {
         return Some(warning(text::check_keys(), found, text::fix_replace_key(name)));

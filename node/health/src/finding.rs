@@ -110,8 +110,8 @@ pub(crate) fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
     Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(", ")
 }
 
-/// Formats a time as RFC 3339 does.
-pub(crate) fn utc(unix_ms: u64) -> String {
+/// Formats a time as RFC 3339 in UTC, with milliseconds. That format ends with the year 9999.
+pub fn rfc3339(unix_ms: u64) -> String {
     let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000);
     let at = at.unwrap_or(PrimitiveDateTime::MAX.assume_utc());
     let (hour, minute, second, ms) = at.to_hms_milli();
@@ -123,4 +123,22 @@ fn a_long_argument_keeps_its_start_and_its_end() {
     let text = crate::text::raft_stopped(format!("disk {}: replace it", "猫".repeat(9_000)));
     assert!(text.coded.args["reason"].len() <= ARGUMENT_BYTES_MAX);
     assert!(text.text.contains("disk 猫") && text.text.ends_with("猫: replace it"), "{text}");
+}
+
+#[test]
+fn times_are_right_around_leap_days_and_end_with_the_year_9999() {
+    for (unix_ms, expected) in [
+        (0, "1970-01-01T00:00:00.000Z"),
+        (951_782_399_999, "2000-02-28T23:59:59.999Z"),
+        (951_782_400_000, "2000-02-29T00:00:00.000Z"),
+        (1_709_164_800_000, "2024-02-29T00:00:00.000Z"),
+        (1_709_251_200_000, "2024-03-01T00:00:00.000Z"),
+        (4_107_542_399_000, "2100-02-28T23:59:59.000Z"),
+        (4_107_542_400_000, "2100-03-01T00:00:00.000Z"),
+        (1_795_290_563_007, "2026-11-21T19:49:23.007Z"),
+        (253_402_300_800_000, "9999-12-31T23:59:59.999Z"),
+        (u64::MAX, "9999-12-31T23:59:59.999Z"),
+    ] {
+        assert_eq!(rfc3339(unix_ms), expected);
+    }
 }

@@ -37,7 +37,7 @@ mod visits;
 mod workers;
 
 pub use facts::{Facts, Visit};
-pub use finding::{Message, failure, passed, warning};
+pub use finding::{Message, failure, passed, rfc3339, warning};
 pub use layout::zone_majority;
 pub use quorum::{Unformed, Voters};
 pub use report::judge;

@@ -1,7 +1,7 @@
 //! Checks that the queue accepts and assigns jobs.
 
 use crate::facts::Roles;
-use crate::finding::utc;
+use crate::finding::rfc3339;
 use crate::thresholds::QUEUE_WARN_PERCENT;
 use crate::{text, warning};
 use atelier_proto::client::v1::setting_value::Value;
@@ -24,7 +24,7 @@ fn paused(history: &[SettingsVersion]) -> Finding {
     };
     let version = history.iter().find(|version| version.after.iter().any(pauses));
     let found = match version.and_then(|version| version.author.as_ref()) {
-        Some(author) => text::paused_since(utc(author.at_ms), &author.who, &author.why),
+        Some(author) => text::paused_since(rfc3339(author.at_ms), &author.who, &author.why),
         None => text::paused_long_ago(),
     };
     warning(text::check_queue(), found, text::fix_resume_queue())

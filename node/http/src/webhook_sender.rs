@@ -4,6 +4,7 @@ use crate::job::{phase_name, picture_of};
 use crate::native::responses::jobs::Job;
 use crate::{HttpState, forwarded};
 use atelier_api::webhooks::{Event, Rejection, Sender};
+use atelier_health::rfc3339;
 use atelier_ports::{Line, tasks};
 use atelier_state::webhooks::Failure;
 use axum::http::response::Parts;
@@ -13,7 +14,6 @@ use reqwest::{Client, redirect};
 use serde_json::json;
 use std::error::Error;
 use std::time::{Duration, UNIX_EPOCH};
-use time::UtcDateTime;
 use tokio::sync::OnceCell;
 use tokio_rustls::rustls;
 use tower::ServiceExt;
@@ -59,7 +59,7 @@ impl HttpSender {
         let data = || Job::new(job, &picture_of(job), &links);
         let body = json!({
             "type": format!("job.{}", phase_name(job.phase())),
-            "timestamp": timestamp(job.finished_ms),
+            "timestamp": rfc3339(job.finished_ms),
             "data": forwarded::with_base(&event.public_url, data),
         })
         .to_string();
@@ -85,14 +85,6 @@ impl HttpSender {
         let response = async { client.execute(request.try_into()?).await }.await;
         Ok(Response::from(response.map_err(|error| cause_of(&error))?).into_parts().0)
     }
-}
-
-/// Formats a time as RFC 3339 with milliseconds. That format ends with the year 9999.
-fn timestamp(unix_ms: u64) -> String {
-    let unix_ns = i128::from(unix_ms) * 1_000_000;
-    let at = UtcDateTime::from_unix_timestamp_nanos(unix_ns).unwrap_or(UtcDateTime::MAX);
-    let (hour, minute, second, millisecond) = at.as_hms_milli();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{millisecond:03}Z", at.date())
 }
 
 fn client() -> Option<Client> {
@@ -124,15 +116,6 @@ fn retry_after(value: &HeaderValue, now_ms: u64) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_timestamp_always_has_milliseconds_and_a_year_of_four_digits() {
-        assert_eq!(timestamp(0), "1970-01-01T00:00:00.000Z");
-        assert_eq!(timestamp(1_709_168_523_004), "2024-02-29T01:02:03.004Z");
-        for late_ms in [253_402_300_799_999, 253_402_300_800_000, u64::MAX] {
-            assert_eq!(timestamp(late_ms), "9999-12-31T23:59:59.999Z");
-        }
-    }
 
     #[test]
     fn retry_after_is_seconds_or_a_future_date() {

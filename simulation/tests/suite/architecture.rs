@@ -45,7 +45,7 @@ const EDGES: &[(&str, &str, &str)] = &[
     ("http-compat", "api engine http-core imaging openai ports prompt proto state workflow", ""),
     (
         "http",
-        "api auth http-compat http-core json metrics net ports prompt proto state workflow",
+        "api auth health http-compat http-core json metrics net ports prompt proto state workflow",
         "artifacts cluster engine imaging",
     ),
     (

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use atelier_prompt::label::TOY;
 use comfy_table::{ContentArrangement, Table, presets};
-use time::{OffsetDateTime, PrimitiveDateTime};
+
+pub(crate) use atelier_health::rfc3339;
 
 /// Seconds with two digits, as a person reads them.
 pub(crate) fn seconds(time: Duration) -> String {
@@ -144,36 +145,10 @@ pub(crate) fn wrapped(line: &str, columns_max: usize) -> String {
     lines.join("\n")
 }
 
-/// Milliseconds since 1970 as RFC 3339 in UTC; the last moment that has a date stands for all behind it.
-pub(crate) fn rfc3339(unix_ms: u64) -> String {
-    let nanoseconds = i128::from(unix_ms) * 1_000_000;
-    let at = OffsetDateTime::from_unix_timestamp_nanos(nanoseconds);
-    let at = at.unwrap_or(PrimitiveDateTime::MAX.assume_utc());
-    let (hour, minute, second, ms) = at.to_hms_milli();
-    let (year, month, day) = (at.year(), u8::from(at.month()), at.day());
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 mod tests {
     use super::*;
-
-    #[test]
-    fn dates_are_right_around_leap_days() {
-        for (unix_ms, expected) in [
-            (0, "1970-01-01T00:00:00.000Z"),
-            (951_782_399_999, "2000-02-28T23:59:59.999Z"),
-            (951_782_400_000, "2000-02-29T00:00:00.000Z"),
-            (1_709_164_800_000, "2024-02-29T00:00:00.000Z"),
-            (1_709_251_200_000, "2024-03-01T00:00:00.000Z"),
-            (4_107_542_399_000, "2100-02-28T23:59:59.000Z"),
-            (4_107_542_400_000, "2100-03-01T00:00:00.000Z"),
-            (1_795_290_563_007, "2026-11-21T19:49:23.007Z"),
-        ] {
-            assert_eq!(rfc3339(unix_ms), expected);
-        }
-    }
 
     #[test]
     fn times_that_passed_are_told_in_their_largest_unit() {
