@@ -198,8 +198,16 @@ impl Shelf for Cache {
         self.inner.list()
     }
 
+    fn list_corrupt(&self) -> BoxFuture<'_, Result<BTreeSet<Digest>, ShelfError>> {
+        self.inner.list_corrupt()
+    }
+
     fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>> {
         Box::pin(async move { self.inner.remove(digest).await.map(|()| self.record(digest, None)) })
+    }
+
+    fn flush_deletions(&self) -> BoxFuture<'_, Result<(), ShelfError>> {
+        self.inner.flush_deletions()
     }
 
     fn owners(&self, digest: Digest) -> BoxFuture<'_, Result<BTreeSet<String>, ShelfError>> {

@@ -3,8 +3,8 @@
 //! Owns the directory. A file is written under a temporary name, flushed, renamed, and then the
 //! directory is flushed: after power loss it is there whole or not at all. What is read is hashed
 //! again, unless it equals what was just hashed. A file whose bytes have another digest is renamed
-//! to `….corrupt`, kept for inspection, and never served. Blocking calls run on tokio's blocking
-//! threads.
+//! to `….corrupt`, kept for inspection until the artifact is deleted, and never served. Blocking
+//! calls run on tokio's blocking threads.
 //!
 //! A file's owners are empty files in `<directory>.owners/<digest>/`. They are created before it, and
 //! are not flushed by themselves: a journaling file system commits them no later than the file.
@@ -154,15 +154,28 @@ impl DirectoryShelf {
         Ok(all)
     }
 
+    fn corrupt_files(&self) -> Result<BTreeSet<Digest>, ShelfError> {
+        let mut paths = self.entries()?;
+        paths.retain(|path| path.extension().is_some_and(|extension| extension == CORRUPT));
+        Ok(paths.iter().filter_map(|path| path.file_stem()?.to_str()?.parse().ok()).collect())
+    }
+
     fn drop_file(&self, digest: Digest) -> Result<(), ShelfError> {
         self.take_unread(digest);
         let path = self.path(digest);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(medium("drop", &path, &error)),
-            _ => self
-                .write_owners(digest, &BTreeSet::new())
-                .map_err(|error| medium("drop", &self.owners_path(digest), &error)),
+        for path in [path.with_extension(CORRUPT), path] {
+            if_present(fs::remove_file(&path)).map_err(|error| medium("drop", &path, &error))?;
         }
+        self.write_owners(digest, &BTreeSet::new())
+            .map_err(|error| medium("drop", &self.owners_path(digest), &error))
+    }
+
+    fn flush_directories(&self) -> Result<(), ShelfError> {
+        for path in [&*self.directory, &self.directory.with_added_extension(OWNERS)] {
+            if_present(atomic::sync_directory(path))
+                .map_err(|error| medium("flush", path, &error))?;
+        }
+        Ok(())
     }
 
     /// Runs a blocking call beside the runtime.
@@ -224,8 +237,16 @@ impl Shelf for DirectoryShelf {
         self.beside(DirectoryShelf::listed)
     }
 
+    fn list_corrupt(&self) -> BoxFuture<'_, Result<BTreeSet<Digest>, ShelfError>> {
+        self.beside(DirectoryShelf::corrupt_files)
+    }
+
     fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>> {
         self.beside(move |shelf| shelf.drop_file(digest))
+    }
+
+    fn flush_deletions(&self) -> BoxFuture<'_, Result<(), ShelfError>> {
+        self.beside(DirectoryShelf::flush_directories)
     }
 
     fn owners(&self, digest: Digest) -> BoxFuture<'_, Result<BTreeSet<String>, ShelfError>> {
@@ -255,6 +276,10 @@ impl Shelf for DirectoryShelf {
             Some((bytes(disk.f_bavail), bytes(disk.f_blocks)))
         })
     }
+}
+
+fn if_present(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 fn touch(path: &Path) -> io::Result<()> {

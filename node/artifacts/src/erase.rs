@@ -6,7 +6,11 @@
 //! | was fitted from an upload, and a job's erasure lists only one of the two | it lists the other first |
 //! | is an upload that an erased job has used, but is not listed | the job's erasure lists it first |
 //! | is needed, or has an upload or a running attempt that is not erased | only the erased owners go |
-//! | any other | it is deleted |
+//! | any other | it is deleted, with its corrupt copy |
+
+mod refusal;
+
+pub(crate) use refusal::RecentErasures;
 
 use crate::Artifacts;
 use crate::inventory::Care;
@@ -48,6 +52,7 @@ impl Artifacts {
         state: &State,
         scopes: &BTreeSet<Scope>,
     ) -> Result<Sweep, ShelfError> {
+        self.recent_erasures.update(state, self.parts.clock.now());
         if scopes.is_empty() || !self.parts.status.borrow().follows_closely() {
             return Ok(Sweep { waiting: scopes.clone(), ..Sweep::default() });
         }
@@ -63,7 +68,8 @@ impl Artifacts {
             sweep.waiting.extend(due.covering(transfer.digest, &transfer.owners));
         }
 
-        let stored = self.old_images(Duration::ZERO).await?;
+        let mut stored = self.old_images(Duration::ZERO).await?;
+        stored.extend(self.parts.shelf.list_corrupt().await?);
         let unneeded = self.without_needed(stored.clone(), Care::Retained).await;
         // Any file may have an owner of an erased tenant. A purged job still owns its named uploads.
         let has_tenant = scopes.iter().any(|scope| scope.job.is_none());
@@ -86,6 +92,9 @@ impl Artifacts {
             let is_in_use = owners.iter().any(|it| it.is_upload() || it.is_running(state));
             if is_in_use || !unneeded.contains(&file) {
                 self.set_owners(file, &owners).await?;
+            } else if self.parts.shelf.length(file).await?.is_none() {
+                // Only a corrupt copy is left, which nothing can use.
+                self.parts.shelf.remove(file).await?;
             } else {
                 doomed.insert(file, scopes);
             }
@@ -98,6 +107,9 @@ impl Artifacts {
         let deleted = self.delete_unneeded(files, ERASED_AGE_MIN, is_free).await?;
         doomed.retain(|file, _| !deleted.contains(file));
         sweep.waiting.extend(doomed.into_values().flatten());
+        if !scopes.is_subset(&sweep.waiting) {
+            self.parts.shelf.flush_deletions().await?;
+        }
         Ok(sweep)
     }
 }

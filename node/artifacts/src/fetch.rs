@@ -1,5 +1,6 @@
 //! Fetches an artifact from this node or from a peer, with hedged requests.
 
+use super::owners::FileOwner;
 use super::peers::Candidate;
 use super::{Artifacts, FetchError};
 use atelier_ports::blob_store::ShelfError;
@@ -8,6 +9,12 @@ use atelier_state::limits::HOLDERS_MAX;
 use atelier_state::roster::NodeId;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+
+/// A file's bytes, with the owners that the peer which sent them has recorded.
+pub(crate) struct Fetched {
+    pub(crate) bytes: Bytes,
+    pub(crate) owners: Vec<FileOwner>,
+}
 
 impl Artifacts {
     /// Returns an artifact's bytes: from this node, else from its holders, else from any peer, else
@@ -18,26 +25,38 @@ impl Artifacts {
     /// # Errors
     /// See [`FetchError`].
     pub async fn fetch(&self, digest: Digest) -> Result<Bytes, FetchError> {
+        Ok(self.fetch_with_owners(digest).await?.bytes)
+    }
+
+    pub(crate) async fn fetch_with_owners(&self, digest: Digest) -> Result<Fetched, FetchError> {
         let is_corrupt = match self.parts.shelf.get(digest).await {
-            Ok(Some(bytes)) => return Ok(bytes),
+            Ok(Some(bytes)) => return Ok(Fetched { bytes, owners: Vec::new() }),
             Ok(None) => false,
             Err(error) => {
                 tracing::warn!(%digest, %error, "cannot read the artifact locally; trying peers");
                 matches!(error, ShelfError::Corrupt(_))
             }
         };
-        let bytes = match self.fetch_from_peers(digest).await {
+        let fetched = match self.fetch_from_peers(digest).await {
             Err(_) if self.bucket.is_some() && self.state().is_archived(&digest) => {
                 let state = self.state();
                 let tenant = state.artifact_jobs(digest).next().map(|job| &*job.submit.tenant);
-                self.fetch_archived_of(digest, tenant).await?.bytes
+                let bytes = self.fetch_archived_of(digest, tenant).await?.bytes;
+                Fetched { bytes, owners: Vec::new() }
             }
             fetched => fetched?,
         };
-        if is_corrupt && let Err(error) = self.parts.shelf.put(digest, bytes.clone()).await {
+        if is_corrupt && let Err(error) = self.replace_corrupt(digest, &fetched).await {
             tracing::warn!(%digest, %error, "cannot replace a corrupt artifact");
         }
-        Ok(bytes)
+        Ok(fetched)
+    }
+
+    async fn replace_corrupt(&self, digest: Digest, fetched: &Fetched) -> Result<(), ShelfError> {
+        let mut owners = self.owners_here(digest).await.unwrap_or_default();
+        owners.extend(fetched.owners.iter().cloned());
+        let transfer = self.begin_copy(digest, owners).await?;
+        self.write(&transfer, fetched.bytes.clone()).await
     }
 
     /// Whether every node has responded that it does not have an artifact, and it is not archived.
@@ -46,7 +65,7 @@ impl Artifacts {
             && matches!(self.fetch(digest).await, Err(FetchError::NotFound(_)))
     }
 
-    async fn fetch_from_peers(&self, digest: Digest) -> Result<Bytes, FetchError> {
+    async fn fetch_from_peers(&self, digest: Digest) -> Result<Fetched, FetchError> {
         let length = self.state().artifact_holders(&digest).map(|it| it.bytes);
         let hedge_delay = self.hedge_delay(length.unwrap_or(0));
         let mut candidates = self.candidates_for_fetch(digest).into_iter();
@@ -62,7 +81,7 @@ impl Artifacts {
                 () = self.parts.clock.sleep(hedge_delay), if candidates.len() > 0 => continue,
             };
             match response {
-                Some((_, Ok(Some(bytes)))) => return Ok(bytes),
+                Some((_, Ok(Some(fetched)))) => return Ok(fetched),
                 Some((_, Ok(None))) => {}
                 Some((node, Err(error))) => {
                     silent += 1;

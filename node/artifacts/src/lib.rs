@@ -194,6 +194,7 @@ pub struct Artifacts {
     lease_ages: Mutex<collect::LeaseAges>,
     lease_files: lease_files::LeaseFiles,
     traffic: owners::Traffic,
+    recent_erasures: erase::RecentErasures,
     is_at_reserve: AtomicBool,
     // Where the next copies begin, so that they spread.
     rotation: AtomicUsize,
@@ -234,6 +235,7 @@ impl Artifacts {
             lease_ages: Mutex::default(),
             lease_files: Default::default(),
             traffic: Default::default(),
+            recent_erasures: Default::default(),
             is_at_reserve: AtomicBool::new(false),
             rotation,
             peers,
@@ -300,7 +302,7 @@ impl Artifacts {
         let mut owners = Vec::from_iter(owners::decoded(records));
         // An earlier release sends no records.
         owners.extend(uploader.filter(|_| records.is_empty()).map(|it| self.uploaded_by(it)));
-        let transfer = self.begin_transfer(expected, owners, None).map_err(KeepError::from)?;
+        let transfer = self.begin_copy(expected, owners).await.map_err(KeepError::from)?;
 
         let got = name_of(&bytes).await?;
         if got != expected {
@@ -450,6 +452,19 @@ impl Artifacts {
     /// When they are corrupt or the medium fails.
     pub async fn here(&self, digest: Digest) -> Result<Option<Bytes>, ShelfError> {
         self.parts.shelf.get(digest).await
+    }
+
+    /// As [`Artifacts::here`], with the records of its owners.
+    ///
+    /// # Errors
+    /// As [`Artifacts::here`].
+    pub async fn here_with_owners(
+        &self,
+        digest: Digest,
+    ) -> Result<Option<(Bytes, Vec<String>)>, ShelfError> {
+        // First, because a deletion removes them last.
+        let records = self.parts.shelf.owners(digest).await.unwrap_or_default();
+        Ok(self.here(digest).await?.map(|bytes| (bytes, Vec::from_iter(records))))
     }
 
     fn hedge_delay(&self, bytes: u64) -> Duration {

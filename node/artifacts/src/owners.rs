@@ -163,11 +163,7 @@ impl Artifacts {
         transfers.push(Arc::downgrade(&transfer));
         drop(transfers);
 
-        let (state, owners) = (self.state(), &transfer.owners);
-        if !owners.is_empty() && owners.iter().all(|owner| owner.is_erased(&state, digest)) {
-            let what = format!("cannot store {digest}");
-            return Err(ShelfError::Medium { what, error: "it is being erased".to_owned() });
-        }
+        self.refuse_erased(&transfer)?;
         Ok(transfer)
     }
 

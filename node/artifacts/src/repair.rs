@@ -8,6 +8,7 @@ mod lanes;
 mod schedule;
 
 use super::copies::Goal;
+use super::fetch::Fetched;
 use super::inventory::{Care, Need, Owner};
 use super::models::blocking;
 use super::owners::{FileOwner, Holder};
@@ -87,11 +88,11 @@ impl Artifacts {
                 stored_here = Some(models.fetch([file].into()).await.map_err(|it| it.detail));
             }
         } else {
-            let owners = self.owners_for(need).await;
-            let transfer = self
-                .begin_transfer(need.digest, owners, None)
-                .map_err(|it| CopyError::NotTaken(format!(" ({it})")))?;
-            let bytes = self.fetch(need.digest).await?;
+            let mut owners = self.owners_for(need).await;
+            let Fetched { bytes, owners: recorded } = self.fetch_with_owners(need.digest).await?;
+            owners.extend(recorded);
+            let transfer = self.begin_copy(need.digest, owners).await;
+            let transfer = transfer.map_err(|it| CopyError::NotTaken(format!(" ({it})")))?;
             self.copy(&transfer, &bytes, status, goal, holders, pending()).await;
             if is_own_turn(holders) {
                 stored_here = Some(self.store(&transfer, bytes).await.map_err(|it| it.to_string()));

@@ -1,7 +1,8 @@
 //! Transfers artifacts between nodes as a stream of chunks, which the receiver hashes.
 
 use super::checkpoints::CheckpointError;
-use super::owners::{FileOwner, Transfer};
+use super::fetch::Fetched;
+use super::owners::{FileOwner, Transfer, decoded};
 use super::peers::Candidate;
 use super::stall::{Probe, STALL_MAX, time_at_floor};
 use super::{ARTIFACT_BYTES_MAX, Artifacts, digest_of};
@@ -108,7 +109,7 @@ impl Artifacts {
         &self,
         from: &Candidate,
         digest: Digest,
-    ) -> Result<Option<Bytes>, CallError> {
+    ) -> Result<Option<Fetched>, CallError> {
         let mut peer = self.parts.lines.peer(&from.address, Purpose::Artifact)?;
         let cluster = self.settings.cluster.clone();
         let digest_bytes = Bytes::copy_from_slice(&digest.0);
@@ -123,25 +124,28 @@ impl Artifacts {
                 Err(status) => return Err(CallError::from(Box::new(status))),
             };
 
-            let mut bytes = BytesMut::new();
+            let (mut bytes, mut owners) = (BytesMut::new(), None);
             loop {
                 let chunk = clock.timeout(STALL_MAX, chunks.message()).await;
                 let chunk = chunk.ok_or(CallError::Late(STALL_MAX))?.map_err(Box::new)?;
-                let Some(chunk) = chunk else { return Ok(Some(bytes.freeze())) };
+                let Some(chunk) = chunk else { break };
                 if bytes.len() + chunk.data.len() > ARTIFACT_BYTES_MAX {
                     return Err(CallError::TooLarge);
                 }
                 bytes.extend_from_slice(&chunk.data);
+                owners.get_or_insert_with(|| decoded(&chunk.owners).collect());
             }
+            Ok(Some(Fetched { bytes: bytes.freeze(), owners: owners.unwrap_or_default() }))
         };
 
         // Only a peer that sends short chunks can reach this limit.
         let within = time_at_floor(ARTIFACT_BYTES_MAX as u64);
         let fetched = Box::pin(clock.timeout(within, fetched));
         let fetched = self.probe(from, digest).during(fetched).await;
-        let bytes = fetched.ok_or(CallError::Unresponsive)?.ok_or(CallError::Late(within))??;
-        let Some(bytes) = bytes else { return Ok(None) };
-        if digest_of(&bytes).await == digest { Ok(Some(bytes)) } else { Err(CallError::Corrupt) }
+        match fetched.ok_or(CallError::Unresponsive)?.ok_or(CallError::Late(within))?? {
+            Some(file) if digest_of(&file.bytes).await != digest => Err(CallError::Corrupt),
+            fetched => Ok(fetched),
+        }
     }
 
     pub(super) fn probe<'a>(&'a self, peer: &'a Candidate, digest: Digest) -> Probe<'a> {

@@ -347,15 +347,15 @@ impl Peer for PeerService {
         let digest = read_digest(&request.digest)?;
         let permit = self.departures.clone().try_acquire_owned();
         let permit = permit.map_err(|_| exhausted("departing artifacts"))?;
-        let bytes = match self.parts.artifacts.here(digest).await {
-            Ok(Some(bytes)) => bytes,
+        let (bytes, mut owners) = match self.parts.artifacts.here_with_owners(digest).await {
+            Ok(Some(found)) => found,
             Ok(None) => return Err(Status::not_found("this node does not have the artifact")),
             Err(error) => return Err(Status::data_loss(error.to_string())),
         };
         let chunks = chunks_of(bytes).map(move |data| {
             // The permit lives as long as the bytes.
             let _held = &permit;
-            Ok(FetchArtifactChunk { data })
+            Ok(FetchArtifactChunk { data, owners: std::mem::take(&mut owners) })
         });
         Ok(Response::new(stream::iter(chunks).boxed()))
     }

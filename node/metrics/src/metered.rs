@@ -181,8 +181,16 @@ impl Shelf for MeteredShelf {
         self.inner.list()
     }
 
+    fn list_corrupt(&self) -> BoxFuture<'_, Result<BTreeSet<Digest>, ShelfError>> {
+        self.inner.list_corrupt()
+    }
+
     fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>> {
         self.inner.remove(digest)
+    }
+
+    fn flush_deletions(&self) -> BoxFuture<'_, Result<(), ShelfError>> {
+        self.inner.flush_deletions()
     }
 
     fn owners(&self, digest: Digest) -> BoxFuture<'_, Result<BTreeSet<String>, ShelfError>> {

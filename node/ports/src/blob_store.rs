@@ -55,11 +55,27 @@ pub trait Shelf: Send + Sync + 'static {
     /// Where the medium fails.
     fn list(&self) -> BoxFuture<'_, Result<Vec<(Digest, Duration)>, ShelfError>>;
 
-    /// Drops an artifact and its owners; one that does not lie there is no error.
+    /// Lists the artifacts of which a corrupt copy has been set aside.
+    ///
+    /// # Errors
+    /// If the medium fails.
+    fn list_corrupt(&self) -> BoxFuture<'_, Result<BTreeSet<Digest>, ShelfError>> {
+        Box::pin(ready(Ok(BTreeSet::new())))
+    }
+
+    /// Deletes an artifact, its corrupt copy and its owners. A missing one is no error.
     ///
     /// # Errors
     /// Where the medium fails.
     fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<(), ShelfError>>;
+
+    /// Makes all deletions so far survive a power loss.
+    ///
+    /// # Errors
+    /// If the medium fails.
+    fn flush_deletions(&self) -> BoxFuture<'_, Result<(), ShelfError>> {
+        Box::pin(ready(Ok(())))
+    }
 
     /// Returns the records of an artifact's owners. A store that cannot keep any returns none.
     ///

@@ -87,25 +87,32 @@ impl FileOwner {
         state: &'a State,
         file: Digest,
     ) -> impl Iterator<Item = &'a Scope> {
-        let covers = move |scope: &Scope, erasure: &Erasure| {
-            let has_file = || scope.job.is_none() || erasure.files.contains(&file);
-            let has_job = |id: JobId, index: u64| {
-                let job = state.job(id).filter(|job| job.accepted.0 <= index);
-                // A job that has left the state is older than the erasure, or was deleted anyway.
-                let is_earlier =
-                    job.map_or(index <= state.applied().0, |job| job.accepted < erasure.begun);
-                is_earlier && scope.job.is_none_or(|erased| erased == id)
-            };
-            match self.holder {
-                Holder::Upload(seen) => seen < erasure.begun && has_file(),
-                Holder::FittedFrom(_) => has_file(),
-                Holder::Lease(job, token) => has_job(job, token.0),
-                Holder::Job(job, accepted) => has_job(job, accepted.0),
-            }
-        };
-
         let erasures = state.erasures_of(&self.tenant);
-        erasures.filter(move |(scope, erasure)| covers(scope, erasure)).map(|(scope, _)| scope)
+        erasures.filter(move |it| self.is_covered(state, file, it.0, it.1)).map(|(scope, _)| scope)
+    }
+
+    /// Whether an erasure of its tenant covers this owner of a file.
+    pub(crate) fn is_covered(
+        &self,
+        state: &State,
+        file: Digest,
+        scope: &Scope,
+        erasure: &Erasure,
+    ) -> bool {
+        let has_file = || scope.job.is_none() || erasure.files.contains(&file);
+        let has_job = |id: JobId, index: u64| {
+            let job = state.job(id).filter(|job| job.accepted.0 <= index);
+            // A job that has left the state is older than the erasure, or was deleted anyway.
+            let is_earlier =
+                job.map_or(index <= state.applied().0, |job| job.accepted < erasure.begun);
+            is_earlier && scope.job.is_none_or(|erased| erased == id)
+        };
+        match self.holder {
+            Holder::Upload(seen) => seen < erasure.begun && has_file(),
+            Holder::FittedFrom(_) => has_file(),
+            Holder::Lease(job, token) => has_job(job, token.0),
+            Holder::Job(job, accepted) => has_job(job, accepted.0),
+        }
     }
 }
 

@@ -8,6 +8,7 @@ mod capacity;
 mod defaults;
 mod engine_link;
 mod engine_overlap;
+mod erasure;
 mod fake_engine;
 mod fleet;
 mod health;

@@ -54,7 +54,9 @@ impl Workers for Handlers {
         permit.hold(image.len())?;
         let chunks = atelier_artifacts::chunks_of(image);
         Ok(Response::new(
-            stream::iter(chunks).map(|data| Ok(pb::FetchArtifactChunk { data })).boxed(),
+            stream::iter(chunks)
+                .map(|data| Ok(pb::FetchArtifactChunk { data, owners: Vec::new() }))
+                .boxed(),
         ))
     }
 

@@ -9,8 +9,8 @@
 //! | every member has cleared | finishes it | |
 //!
 //! Each step follows from the state and the disk alone, so a restart or another leader continues it.
-//! No copy can arrive after a member has cleared: it refuses them while the erasure lasts, and the
-//! erasure lasts until their senders have cleared too.
+//! No copy is stored after a member has cleared: it refuses them while the erasure lasts and for a
+//! while afterwards, and the erasure lasts until their senders have cleared too.
 
 use super::{Shared, Stage};
 use atelier_artifacts::Artifacts;

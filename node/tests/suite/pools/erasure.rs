@@ -57,6 +57,9 @@ fn a_tenants_unused_uploads_are_erased_after_a_restart_of_all_nodes() {
     assert_eq!(traces(&cluster, "PRIVATE").len(), 4, "two copies of each");
 
     cluster.kill(&Production::NODES);
+    // As a node sets a damaged file aside.
+    let damaged = &traces(&cluster, "PRIVATE 2")[0];
+    std::fs::rename(damaged, damaged.with_extension("corrupt")).unwrap();
     cluster.start_all();
     cluster.cli(&["erase", "--tenant", "app", "--yes"]).ok();
 
