@@ -1,6 +1,6 @@
 //! Fetches an artifact from this node or from a peer, with hedged requests.
 
-use super::owners::FileOwner;
+use super::owners::{FileOwner, decoded};
 use super::peers::Candidate;
 use super::{Artifacts, FetchError};
 use atelier_ports::blob_store::ShelfError;
@@ -53,7 +53,7 @@ impl Artifacts {
     }
 
     async fn replace_corrupt(&self, digest: Digest, fetched: &Fetched) -> Result<(), ShelfError> {
-        let mut owners = self.owners_here(digest).await.unwrap_or_default();
+        let mut owners = Vec::from_iter(decoded(&self.records_for_copy(digest).await?));
         owners.extend(fetched.owners.iter().cloned());
         let transfer = self.begin_copy(digest, owners).await?;
         self.write(&transfer, fetched.bytes.clone()).await

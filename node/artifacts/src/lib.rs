@@ -457,14 +457,15 @@ impl Artifacts {
     /// As [`Artifacts::here`], with the records of its owners.
     ///
     /// # Errors
-    /// As [`Artifacts::here`].
+    /// As [`Artifacts::here`], and if the owners of an unneeded file cannot be read.
     pub async fn here_with_owners(
         &self,
         digest: Digest,
     ) -> Result<Option<(Bytes, Vec<String>)>, ShelfError> {
         // First, because a deletion removes them last.
-        let records = self.parts.shelf.owners(digest).await.unwrap_or_default();
-        Ok(self.here(digest).await?.map(|bytes| (bytes, Vec::from_iter(records))))
+        let records = self.records_for_copy(digest).await;
+        let Some(bytes) = self.here(digest).await? else { return Ok(None) };
+        Ok(Some((bytes, Vec::from_iter(records?))))
     }
 
     fn hedge_delay(&self, bytes: u64) -> Duration {

@@ -9,6 +9,7 @@ mod record;
 pub(crate) use record::{FileOwner, Holder};
 
 use crate::Artifacts;
+use crate::inventory::Care;
 use atelier_ports::blob_store::ShelfError;
 use atelier_proto::peer::v1::FindArtifactsRequest;
 use atelier_state::{Digest, JobId, LogIndex, NodeId, State};
@@ -201,6 +202,25 @@ impl Artifacts {
 
     pub(crate) async fn owners_here(&self, file: Digest) -> Result<Vec<FileOwner>, ShelfError> {
         Ok(decoded(&self.parts.shelf.owners(file).await?).collect())
+    }
+
+    /// Returns the records that travel with a copy of a file. A needed file goes without them if they
+    /// cannot be read, because it must not be lost, and an erasure lists it anyway.
+    pub(crate) async fn records_for_copy(
+        &self,
+        file: Digest,
+    ) -> Result<BTreeSet<String>, ShelfError> {
+        match self.parts.shelf.owners(file).await {
+            Err(error) if self.is_needed(file).await => {
+                tracing::warn!(%file, %error, "cannot read the owners; the copy will lack them");
+                Ok(BTreeSet::new())
+            }
+            records => records,
+        }
+    }
+
+    pub(crate) async fn is_needed(&self, file: Digest) -> bool {
+        self.without_needed([file].into(), Care::Retained).await.is_empty()
     }
 
     pub(crate) async fn set_owners(

@@ -11,7 +11,7 @@ use super::copies::Goal;
 use super::fetch::Fetched;
 use super::inventory::{Care, Need, Owner};
 use super::models::blocking;
-use super::owners::{FileOwner, Holder};
+use super::owners::{FileOwner, Holder, decoded};
 use super::{Artifacts, FetchError};
 use atelier_ports::RaftStatus;
 use atelier_ports::blob_store::ShelfError;
@@ -88,11 +88,11 @@ impl Artifacts {
                 stored_here = Some(models.fetch([file].into()).await.map_err(|it| it.detail));
             }
         } else {
-            let mut owners = self.owners_for(need).await;
+            let not_taken = |error: ShelfError| CopyError::NotTaken(format!(" ({error})"));
+            let mut owners = self.owners_for(need).await.map_err(not_taken)?;
             let Fetched { bytes, owners: recorded } = self.fetch_with_owners(need.digest).await?;
             owners.extend(recorded);
-            let transfer = self.begin_copy(need.digest, owners).await;
-            let transfer = transfer.map_err(|it| CopyError::NotTaken(format!(" ({it})")))?;
+            let transfer = self.begin_copy(need.digest, owners).await.map_err(not_taken)?;
             self.copy(&transfer, &bytes, status, goal, holders, pending()).await;
             if is_own_turn(holders) {
                 stored_here = Some(self.store(&transfer, bytes).await.map_err(|it| it.to_string()));
@@ -109,12 +109,12 @@ impl Artifacts {
 
     /// Returns a blob's recorded owners, and the job that needs it. So the copy of an earlier
     /// release's file has an owner too.
-    async fn owners_for(&self, need: &Need) -> Vec<FileOwner> {
-        let mut owners = self.owners_here(need.digest).await.unwrap_or_default();
+    async fn owners_for(&self, need: &Need) -> Result<Vec<FileOwner>, ShelfError> {
+        let mut owners = Vec::from_iter(decoded(&self.records_for_copy(need.digest).await?));
         let state = self.state();
         let job = need.owner.job().and_then(|job| state.job(job));
         owners.extend(job.map(|job| FileOwner::of_job(job, Holder::Job(job.id(), job.accepted))));
-        owners
+        Ok(owners)
     }
 
     /// Lists the blobs that this node must repair, with their holders, and recounts the images that

@@ -5,11 +5,10 @@
 //! outlast the erasure, so a node remembers that for a while. A restart ends both.
 
 use crate::Artifacts;
-use crate::inventory::Care;
 use crate::owners::{FileOwner, Transfer};
 use atelier_ports::blob_store::ShelfError;
 use atelier_state::erasure::{Erasure, Scope};
-use atelier_state::{Digest, State, features};
+use atelier_state::{Digest, LogIndex, State, features};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,16 +17,23 @@ use std::time::Duration;
 /// Linux stops resending a TCP segment after about 15 minutes.
 const REMEMBERED_FOR: Duration = Duration::from_secs(30 * 60);
 
-/// The recent erasures, each with the last time at which it was seen in progress.
 #[derive(Default)]
-pub(crate) struct RecentErasures(Mutex<BTreeMap<Scope, (Erasure, Duration)>>);
+pub(crate) struct RecentErasures(Mutex<BTreeMap<Scope, LastSeen>>);
+
+/// An erasure as this node last saw it in progress.
+struct LastSeen {
+    erasure: Erasure,
+    applied: LogIndex,
+    at: Duration,
+}
 
 impl RecentErasures {
     pub(super) fn update(&self, state: &State, now: Duration) {
         let mut recent = self.0.lock();
-        recent.retain(|_, (_, seen_at)| now.saturating_sub(*seen_at) < REMEMBERED_FOR);
+        recent.retain(|_, seen| now.saturating_sub(seen.at) < REMEMBERED_FOR);
         for (scope, erasure) in &state.cluster().erasures {
-            recent.insert(scope.clone(), (erasure.clone(), now));
+            let seen = LastSeen { erasure: erasure.clone(), applied: state.applied(), at: now };
+            recent.insert(scope.clone(), seen);
         }
     }
 
@@ -35,11 +41,11 @@ impl RecentErasures {
         let recent = self.0.lock();
         let from_first = recent.range(Scope::new(owner.tenant.clone(), None)..);
         let mut of_tenant = from_first.take_while(|(scope, _)| scope.tenant == owner.tenant);
-        of_tenant.any(|(scope, (erasure, _))| owner.is_covered(state, file, scope, erasure))
+        of_tenant.any(|(scope, it)| owner.is_covered(state, file, scope, &it.erasure, it.applied))
     }
 
     fn lists(&self, file: Digest) -> bool {
-        self.0.lock().values().any(|(erasure, _)| erasure.files.contains(&file))
+        self.0.lock().values().any(|seen| seen.erasure.files.contains(&file))
     }
 }
 
@@ -63,9 +69,8 @@ impl Artifacts {
         owners: Vec<FileOwner>,
     ) -> Result<Arc<Transfer>, ShelfError> {
         let transfer = self.begin_transfer(file, owners, None)?;
-        let is_erased = transfer.owners.is_empty()
-            && self.is_listed(file)
-            && !self.without_needed([file].into(), Care::Retained).await.is_empty();
+        let is_erased =
+            transfer.owners.is_empty() && self.is_listed(file) && !self.is_needed(file).await;
         if is_erased { Err(refusal(file)) } else { Ok(transfer) }
     }
 

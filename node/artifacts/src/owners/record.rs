@@ -88,23 +88,25 @@ impl FileOwner {
         file: Digest,
     ) -> impl Iterator<Item = &'a Scope> {
         let erasures = state.erasures_of(&self.tenant);
-        erasures.filter(move |it| self.is_covered(state, file, it.0, it.1)).map(|(scope, _)| scope)
+        let covering =
+            erasures.filter(move |it| self.is_covered(state, file, it.0, it.1, state.applied()));
+        covering.map(|(scope, _)| scope)
     }
 
-    /// Whether an erasure of its tenant covers this owner of a file.
+    /// Whether an erasure of its tenant covers this owner of a file. It was in progress at `seen_at`.
     pub(crate) fn is_covered(
         &self,
         state: &State,
         file: Digest,
         scope: &Scope,
         erasure: &Erasure,
+        seen_at: LogIndex,
     ) -> bool {
         let has_file = || scope.job.is_none() || erasure.files.contains(&file);
         let has_job = |id: JobId, index: u64| {
             let job = state.job(id).filter(|job| job.accepted.0 <= index);
             // A job that has left the state is older than the erasure, or was deleted anyway.
-            let is_earlier =
-                job.map_or(index <= state.applied().0, |job| job.accepted < erasure.begun);
+            let is_earlier = job.map_or(index <= seen_at.0, |job| job.accepted < erasure.begun);
             is_earlier && scope.job.is_none_or(|erased| erased == id)
         };
         match self.holder {

@@ -7,8 +7,10 @@ use atelier_ports::Log;
 use atelier_ports::blob_store::{Shelf, ShelfError};
 use atelier_state::command::RaiseFeatures;
 use atelier_state::erasure::{ErasureStep, Scope};
+use atelier_state::file_names::NameFile;
 use atelier_state::limits::FEATURES;
-use atelier_state::{Author, Command, Digest, NodeId, State};
+use atelier_state::pools::PoolChange;
+use atelier_state::{Author, Command, Digest, JobId, NodeId, State};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
@@ -46,6 +48,38 @@ async fn a_node_that_repairs_another_nodes_file_passes_its_owners_on() {
 }
 
 #[tokio::test]
+async fn an_unused_upload_is_not_copied_while_its_owners_cannot_be_read() {
+    for source in [0, 1] {
+        let world = World::new().await;
+        let photo = world.upload_with_an_unnoticed_copy().await;
+        world.nodes[1 - source].disk.remove(photo).await.unwrap();
+        world.nodes[source].break_records(photo);
+
+        let made = world.nodes[0].artifacts().replace_lost().await;
+
+        assert_eq!((made, world.holders(photo)), (Ok(0), vec![source as u64 + 1]));
+    }
+}
+
+#[tokio::test]
+async fn a_needed_file_is_served_and_copied_although_its_owners_cannot_be_read() {
+    let world = World::new().await;
+    let photo = world.upload_with_an_unnoticed_copy().await;
+    world.name("ada", photo);
+    world.nodes[1].disk.remove(photo).await.unwrap();
+    world.nodes[0].break_records(photo);
+
+    assert_eq!(world.nodes[2].artifacts().fetch(photo).await.unwrap(), PHOTO);
+    assert_eq!(world.nodes[0].artifacts().replace_lost().await, Ok(1));
+
+    world.step(begin());
+    for node in &world.nodes[1..] {
+        node.clear(&world.state()).await;
+    }
+    assert_eq!(world.holders(photo), [1]);
+}
+
+#[tokio::test]
 async fn a_copy_that_arrives_after_its_erasure_is_refused_but_a_new_upload_is_stored() {
     let world = World::new().await;
     let (sender, receiver) = (&world.nodes[0], &world.nodes[1]);
@@ -62,7 +96,40 @@ async fn a_copy_that_arrives_after_its_erasure_is_refused_but_a_new_upload_is_st
 }
 
 #[tokio::test]
-async fn a_listed_file_without_owners_is_refused() {
+async fn a_finished_erasure_covers_the_purged_jobs_before_it_and_none_after_it() {
+    let world = World::new().await;
+    let (receiver, photo) = (world.nodes[0].artifacts(), digest_of(&PHOTO).await);
+    // `YWRh` is the tenant in Base64.
+    let purged_job = || [format!("job.{}.{}.YWRh", JobId(1), world.state().applied().0)];
+    let earlier = purged_job();
+    world.erase().await;
+    world.cluster.apply(Command::Submit(submit(2)));
+
+    assert!(receiver.put_copy(photo, PHOTO, &earlier, None).await.is_err());
+    receiver.put_copy(photo, PHOTO, &purged_job(), None).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_finished_erasure_is_forgotten_after_30_minutes() {
+    let world = World::new().await;
+    let node = &world.nodes[0];
+    let photo = node.artifacts().keep_upload("ada", PHOTO).await.unwrap().digest;
+    let records = node.records(photo).await;
+    world.erase().await;
+
+    for (minutes, is_stored) in [(20, false), (10, true)] {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_mins(minutes)).await;
+        tokio::time::resume();
+        node.artifacts().sweep(&world.state(), &BTreeSet::new()).await.unwrap();
+
+        let copy = node.artifacts().put_copy(photo, PHOTO, &records, None).await;
+        assert_eq!(copy.is_ok(), is_stored, "{copy:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_listed_file_without_owners_is_refused_unless_it_is_needed() {
     let world = World::new().await;
     let (receiver, photo) = (world.nodes[0].artifacts(), digest_of(&PHOTO).await);
     world.step(begin());
@@ -73,6 +140,9 @@ async fn a_listed_file_without_owners_is_refused() {
 
     receiver.put("another file".into()).await.unwrap();
     receiver.keep_upload("bob", PHOTO).await.unwrap();
+
+    world.name("bob", photo);
+    receiver.put_copy(photo, PHOTO, &[], None).await.unwrap();
 }
 
 #[tokio::test]
@@ -149,6 +219,11 @@ impl World {
         self.cluster.apply(Command::erase(&scope(), step));
     }
 
+    fn name(&self, tenant: &str, file: Digest) {
+        let name = NameFile::new(tenant.into(), "input/a.png".into(), format!("{file}-a.png"), 1);
+        self.cluster.apply(Command::pools(PoolChange::NameFile(name)));
+    }
+
     async fn erase(&self) {
         self.step(begin());
         for node in &self.nodes {
@@ -194,6 +269,13 @@ impl Node {
 
     async fn records(&self, file: Digest) -> Vec<String> {
         Vec::from_iter(self.disk.owners(file).await.unwrap())
+    }
+
+    /// Puts a file in place of the folder of a file's owners, so that listing them fails.
+    fn break_records(&self, file: Digest) {
+        let folder = self.folder.with_added_extension("owners").join(file.to_string());
+        fs::remove_dir_all(&folder).unwrap();
+        fs::write(folder, "").unwrap();
     }
 
     /// Makes its files old enough to be erased, and sweeps.
