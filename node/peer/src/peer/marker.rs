@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | a marker | it has that object | |
 //! | a storage of an earlier release | it has the oldest archived job; without one, if it has data or was never written to | the node writes a marker, and records it |
+//! | no storage, but is older than the records of them | it has the oldest archived job; without one, if it has data | the same |
 //! | nothing | always, as a new one | the same |
 //!
 //! A marker is an empty object, so an operator accepts an emptied storage by creating it. Its name
@@ -99,7 +100,7 @@ impl MarkedStorage {
     pub(super) async fn mark_before_report(&self) {
         let marking = async {
             let state = self.current_state().await.ok()?;
-            let is_new = !has_markers(&state) && state.marker_of(self.location()).is_none();
+            let is_new = !has_markers(&state) && self.is_new(&state);
             let name = marker_name(&state, Marker::Awaited);
             drop(state);
 
@@ -155,7 +156,7 @@ impl MarkedStorage {
 
     /// Checks that a storage without a marker is not the bare mount point of one with data.
     async fn recognise(&self, state: &State) -> Result<(), Unverified> {
-        if state.marker_of(self.location()).is_none() || !self.store.may_be_unmounted().await {
+        if self.is_new(state) || !self.store.may_be_unmounted().await {
             return Ok(());
         }
 
@@ -266,6 +267,10 @@ impl MarkedStorage {
         })
     }
 
+    fn is_new(&self, state: &State) -> bool {
+        state.marker_of(self.location()).is_none() && !may_have_unrecorded_storage(state)
+    }
+
     fn is_directory(&self) -> bool {
         self.location().starts_with("file:")
     }
@@ -370,5 +375,14 @@ fn marker_name(state: &State, marker: Marker) -> String {
 /// of whether it was kept.
 fn may_have_written(state: &State) -> bool {
     state.forgotten_count() > 0
+        || may_have_unrecorded_storage(state)
         || state.cluster().storage.values().any(|it| it.encryption.is_some())
+}
+
+/// Whether the cluster has run without an id, when no node reported its storage, and none is known yet.
+fn may_have_unrecorded_storage(state: &State) -> bool {
+    let cluster = state.cluster();
+    // The other markers are those of backup directories, which have paths.
+    let is_storage = |location: &String| location.contains("://");
+    cluster.upgraded_at.0 > 0 && !cluster.markers.keys().any(is_storage)
 }
