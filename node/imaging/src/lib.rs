@@ -26,6 +26,8 @@ mod mask;
 #[cfg(test)]
 mod mask_tests;
 pub mod metadata;
+#[cfg(test)]
+mod png_tests;
 mod resize;
 #[cfg(test)]
 mod tests;

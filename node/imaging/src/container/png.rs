@@ -6,6 +6,8 @@ use super::{PROFILE_BYTES_MAX, Parts, Profile, up_to};
 use fdeflate::decompress_to_vec_bounded;
 
 pub(crate) const SIGNATURE: &[u8] = b"\x89PNG\r\n\x1a\n";
+/// The colour type of an image whose pixels are indexes into its palette.
+const INDEXED: u8 = 3;
 
 pub(crate) struct Chunk<'a> {
     pub(crate) kind: &'a [u8; 4],
@@ -32,11 +34,14 @@ pub(super) fn split(file: &[u8]) -> Parts<'_> {
     let mut pixels = Vec::with_capacity(file.len());
     pixels.extend_from_slice(SIGNATURE);
     let (mut exif, mut profile, mut is_header) = (None, None, true);
+    let is_indexed = chunks(file).next().is_some_and(|header| header.data.get(9) == Some(&INDEXED));
     for Chunk { kind, data, whole } in chunks(file) {
         is_header &= kind != b"IDAT";
         match kind {
             b"eXIf" if is_header => exif = exif.or(Some(data)),
             b"iCCP" if is_header => profile = profile.or(Some(data)),
+            // It is only a suggestion then, but the decoder refuses a damaged one.
+            b"PLTE" if !is_indexed => {}
             _ if kind == b"tRNS" || !kind[0].is_ascii_lowercase() => {
                 pixels.extend_from_slice(whole)
             }
