@@ -56,7 +56,7 @@ def validate(graph: Json, wanted: list[str] | None, folders: Folders) -> tuple[l
 
 def check_class(id: str, node: Json) -> None:
     # In the editor's format a "node" can be a number, which gives status 500 on a real server too.
-    name = node["class_type"] if "class_type" in node else None  # noqa: SIM401
+    name = node["class_type"] if "class_type" in node else None
     if name in CLASSES:
         return
     title = name and node.get("_meta", {}).get("title", name)
