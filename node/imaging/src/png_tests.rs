@@ -5,25 +5,29 @@ use crate::{Error, decode, normalize, to_png};
 use image::{Rgb, RgbImage, Rgba, RgbaImage};
 use png::ColorType;
 
-/// A PNG of 16x16 pixels whose samples are all zero.
-fn blank(color: ColorType, palette: Option<&[u8]>, late_transparency: Option<&[u8]>) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    let mut encoder = png::Encoder::new(&mut bytes, 16, 16);
-    encoder.set_color(color);
-    if let Some(palette) = palette {
-        encoder.set_palette(palette);
+type Chunk<'a> = (&'a [u8; 4], &'a [u8]);
+
+/// A PNG of 16x16 pixels whose samples are all zero, with chunks before and after its pixels.
+/// Its checksums are valid, which random changes of bytes rarely achieve.
+fn blank(color: ColorType, depth: u8, before: &[Chunk], after: &[Chunk]) -> Vec<u8> {
+    let header = [0, 0, 0, 16, 0, 0, 0, 16, depth, color as u8, 0, 0, 0];
+    let row_bytes = 1 + 16 * color.samples() * usize::from(depth) / 8;
+    let pixels = fdeflate::compress_to_vec(&vec![0; 16 * row_bytes]);
+    let chunks: [&[Chunk]; 5] =
+        [&[(b"IHDR", &header)], before, &[(b"IDAT", &pixels)], after, &[(b"IEND", &[])]];
+
+    let mut file = SIGNATURE.to_vec();
+    for (kind, data) in chunks.concat() {
+        let checked = [kind, data].concat();
+        file.extend((data.len() as u32).to_be_bytes());
+        file.extend(&checked);
+        file.extend(crc32fast::hash(&checked).to_be_bytes());
     }
-    let mut writer = encoder.write_header().expect("a header");
-    writer.write_image_data(&vec![0; 16 * 16 * color.samples()]).expect("pixels");
-    if let Some(transparency) = late_transparency {
-        writer.write_chunk(png::chunk::tRNS, transparency).expect("a chunk");
-    }
-    writer.finish().expect("an end");
-    bytes
+    file
 }
 
 fn with_palette(color: ColorType, length: usize) -> Vec<u8> {
-    blank(color, Some(&vec![7; length]), None)
+    blank(color, 8, &[(b"PLTE", &vec![7; length])], &[])
 }
 
 #[test]
@@ -47,7 +51,7 @@ fn a_damaged_palette_that_no_pixel_uses_is_ignored() {
 
 #[test]
 fn transparency_after_the_pixels_is_ignored() {
-    let image = decode(&blank(ColorType::Rgb, None, Some(&[0; 6]))).expect("an image");
+    let image = decode(&blank(ColorType::Rgb, 8, &[], &[(b"tRNS", &[0; 6])])).expect("an image");
     assert_eq!(image.to_rgba8(), RgbaImage::from_pixel(16, 16, Rgba([0, 0, 0, 255])));
 }
 
@@ -62,35 +66,24 @@ fn an_image_has_the_same_bytes_in_every_release() {
     assert_eq!(digests, ["42d6ded558f1d8e9", "e16dbebbfc4f58b2"]);
 }
 
-/// A file with valid checksums, which random changes of bytes rarely give.
-fn file_of(chunks: &[(&[u8; 4], Vec<u8>)]) -> Vec<u8> {
-    let mut file = SIGNATURE.to_vec();
-    for (kind, data) in chunks {
-        let checked = [&kind[..], data].concat();
-        file.extend((data.len() as u32).to_be_bytes());
-        file.extend(&checked);
-        file.extend(crc32fast::hash(&checked).to_be_bytes());
-    }
-    file
-}
-
 #[test]
 fn tables_of_any_length_give_an_image_or_an_error() {
     let lengths = [0, 1, 2, 3, 4, 5, 6, 7, 255, 256, 257, 767, 768, 769];
-    let pixels = fdeflate::compress_to_vec(&[1; 4_096]);
-    for (color, depth) in [(0, 1), (0, 16), (2, 8), (2, 16), (3, 1), (3, 4), (3, 8), (4, 8), (6, 8)]
-    {
-        let mut images = 0;
-        for (palette, transparency) in lengths.iter().flat_map(|&a| lengths.map(|b| (a, b))) {
-            let file = file_of(&[
-                (b"IHDR", vec![0, 0, 0, 16, 0, 0, 0, 16, depth, color, 0, 0, 0]),
-                (b"PLTE", vec![7; palette]),
-                (b"tRNS", vec![7; transparency]),
-                (b"IDAT", pixels.clone()),
-                (b"IEND", vec![]),
-            ]);
-            images += usize::from(decode(&file).is_ok());
+    let formats: [(ColorType, &[u8]); 5] = [
+        (ColorType::Grayscale, &[1, 16]),
+        (ColorType::Rgb, &[8, 16]),
+        (ColorType::Indexed, &[1, 4, 8]),
+        (ColorType::GrayscaleAlpha, &[8]),
+        (ColorType::Rgba, &[8]),
+    ];
+    for (color, depths) in formats {
+        for &depth in depths {
+            let pairs = lengths.iter().flat_map(|&a| lengths.map(|b| (vec![7; a], vec![7; b])));
+            let files = pairs.map(|(palette, transparency)| {
+                blank(color, depth, &[(b"PLTE", &palette), (b"tRNS", &transparency)], &[])
+            });
+            let images = files.filter(|file| decode(file).is_ok()).count();
+            assert!(images > 0, "no {color:?} file of {depth} bits was read");
         }
-        assert!(images > 0, "no file of type {color} and {depth} bits was read");
     }
 }

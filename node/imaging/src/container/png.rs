@@ -40,7 +40,7 @@ pub(super) fn split(file: &[u8]) -> Parts<'_> {
         match kind {
             b"eXIf" if is_header => exif = exif.or(Some(data)),
             b"iCCP" if is_header => profile = profile.or(Some(data)),
-            // It is only a suggestion then, but the decoder refuses a damaged one.
+            // No pixel uses this palette, but the decoder would refuse the file if it is damaged.
             b"PLTE" if !is_indexed => {}
             _ if kind == b"tRNS" || !kind[0].is_ascii_lowercase() => {
                 pixels.extend_from_slice(whole)
