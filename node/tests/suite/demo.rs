@@ -19,7 +19,8 @@ pub(crate) fn base_port() -> String {
 fn demo(directory: &Path, model: &Path, flags: &[&str]) -> Output {
     let port = base_port();
     let mut command = Command::new(command_line());
-    // A failover takes minutes on a busy machine. nextest ends a test after ten, without its notes.
+    // A failover takes minutes on a busy machine. The timeout is below nextest's limit of 600 s,
+    // so that a failed test still shows the demo's output.
     command.args(["demo", "--base-port", &port, "--prompt", "a cat", "--timeout", "540s"]);
     command.arg("--directory").arg(directory).arg("--model").arg(model).args(flags);
     command.stdin(Stdio::null()).output().unwrap()
