@@ -9,8 +9,6 @@ PROMPT  ?= a cat on a blue background
 SEED    ?= 7
 GOLDEN  ?= node/diffusion/tests/golden
 OUT     ?= target/parity
-# A model of full size for the benchmark on a card; where there is none, one is generated (33 GB).
-FULL    ?= target/z-image
 # An hour is for whole peers, whose seeds take a second each.
 RIG     ?= $(if $(MINUTES),cluster,core)
 SEEDS   ?= 200
@@ -168,8 +166,11 @@ acceptance: tools ## Generate and score 100 fixed prompts with the bundled model
 card: tools ## Test the CUDA engine's kernels, parity, memory and cuDNN plans; uses a simulated GPU if there is no real one.
 	@node/scripts/card
 
-gpu-report: tools ## Run the GPU checklist and write target/gpu-report.md: make gpu-report MODEL=DIR
-	@$(if $(filter file,$(origin MODEL)),MODEL=) FULL="$(FULL)" node/scripts/card report
+gpu-kit: tools $(PAGE) ## Build target/gpu-kit.tar.xz, which runs the GPU checklist on a machine without Rust or a network.
+	@node/scripts/gpu-kit pack
+
+gpu-report: tools $(PAGE) ## Run the GPU kit in place, and write target/gpu-results/report.md: make gpu-report MODEL=DIR PARTS=compare
+	@node/scripts/card report $(PARTS) $(if $(filter file,$(origin MODEL)),,--model "$$MODEL")
 
 ##@ Fault tests
 
@@ -245,7 +246,7 @@ bench-region: tools ## Measure region failover at a 30 ms round trip, and throug
 	@$(BENCH) region
 	@$(BENCH) entrance
 
-bench-engine: tools ## Compare each stage with PyTorch, on the CPU and on a GPU if there is one: make bench-engine PYTHON=python3 ONLY=full|estimate EDGES=256 ROUNDS=3 WEIGHTS=Q4_K_M
+bench-engine: tools ## Compare each stage with PyTorch on the CPU: make bench-engine PYTHON=python3 ONLY=full|estimate EDGES=256 ROUNDS=3 WEIGHTS=Q4_K_M
 ifeq ($(ONLY),full)
 	@cargo build --release --locked --workspace --bin checkpoint --example stages
 	@"$(PYTHON)" node/bench/python/full.py --programs "$(BIN)" --directory "$(or $(CHECKPOINTS),$(BIN)/checkpoints)" \
@@ -254,14 +255,7 @@ ifeq ($(ONLY),full)
 else ifeq ($(ONLY),estimate)
 	@"$(PYTHON)" node/bench/python/roofline.py
 else
-	@[ "$(ONLY)" = card ] || { $(BENCH) engine; }
-ifneq ($(WITH_CUDA),)
-	@cargo build --release --locked -p atelier-diffusion --features cuda --example draw --bin checkpoint
-	@[ -e "$(FULL)/model_index.json" ] || "$(BIN)/checkpoint" generate "$(FULL)"
-	@"$(PYTHON)" node/bench/python/card.py "$(FULL)" --draw "$(BIN)/examples/draw"
-else
-	@echo "no NVIDIA driver was found or CUDA=0 was given, so nothing was measured on a GPU"
-endif
+	@$(BENCH) engine
 endif
 
 bench-vae: tools ## Compare the VAE in strips with the VAE at once, in time and memory: make bench-vae EDGE=1024 RUNS=3

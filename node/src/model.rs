@@ -114,7 +114,7 @@ impl ManifestBuilder {
         let Content { stamp, hasher, .. } = &mut self.contents[entry.content];
         // A file that holds several components is read once for each.
         if hasher.count() < stamp.bytes {
-            hasher.update(bytes);
+            hasher.update_rayon(bytes);
         }
     }
 

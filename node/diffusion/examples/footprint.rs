@@ -74,7 +74,7 @@ impl Format {
     }
 }
 
-fn main() -> Result<()> {
+pub(crate) fn main() -> Result<()> {
     let Arguments { weights: format, accept, edges, strips, streamed } = Arguments::parse();
     let card = Card::first().map_err(|reason| anyhow!(reason))?;
     if matches!(format, Format::Int8) {

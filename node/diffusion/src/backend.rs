@@ -632,7 +632,7 @@ fn fingerprint<B: Kernels>(device: &B::Device, dtype: DType) -> String {
         Tensor::<B, 2>::from_data(data, (device, DType::F32)).cast(dtype)
     };
     // The inner width is larger than any block that a matrix product splits its sums into.
-    let product = tensor(1, [48, 5000]).matmul(tensor(2, [5000, 96]));
+    let product = B::matmul(tensor(1, [48, 5000]), tensor(2, [5000, 96]));
     let product = product + B::project(tensor(1, [48, 5000]), &B::matrix(tensor(2, [96, 5000])));
     let x = product.clone().mul_scalar(0.01).reshape([1, 48, 3, 32]);
     let attended = B::attend(x.clone(), x.clone(), x.clone(), &Mask::None);

@@ -168,6 +168,11 @@ pub trait Kernels: Backend {
     /// - x: `[rows, in]`; output: `[rows, out]`
     fn project(x: Tensor<Self, 2>, weight: &Self::Matrix) -> Tensor<Self, 2>;
 
+    /// `left · right`, as this backend's attention multiplies where it has no fused kernel.
+    fn matmul(left: Tensor<Self, 2>, right: Tensor<Self, 2>) -> Tensor<Self, 2> {
+        left.matmul(right)
+    }
+
     /// Adds `x Wᵀ` to the columns of `y` from `first` on.
     ///
     /// # Shapes

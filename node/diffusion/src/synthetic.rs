@@ -16,7 +16,9 @@ mod comfyui;
 mod controlnet;
 mod file;
 mod gguf;
+mod lora;
 mod names;
+mod outliers;
 mod settings;
 mod shards;
 mod tokenizer;
@@ -28,6 +30,7 @@ use std::path::{Path, PathBuf};
 pub use self::comfyui::{Quantization, write_comfyui, write_comfyui_with};
 pub use self::controlnet::{ControlLayout, write_controlnet};
 use self::file::{FilePlan, TensorPlan};
+pub use self::lora::write_lora;
 use self::settings::configs;
 pub use self::settings::{Scale, Setting};
 pub use self::shards::{ShardPlan, components};
@@ -83,8 +86,8 @@ pub struct Recipe {
 pub enum Channels {
     /// All are near 1.
     Even,
-    /// Four inputs of a block's linear layers are 100 to 1,000 times larger than the rest, as in
-    /// trained transformers.
+    /// A few inputs of each linear layer are 100 to 1,000 times larger than the rest, and those of
+    /// the transformer's `w2` reach 340,000, as in the trained model.
     WithOutliers,
 }
 

@@ -590,7 +590,7 @@ impl<B: Kernels> ZImageTransformerBlock<B> {
         tap.see(|| "layers.0.attention".into(), &y);
         let x = self.attention_norm2.forward_modulated(y, gate_msa, Some(x));
         let y = self.ffn_norm1.forward_modulated(x.clone(), scale_mlp, None);
-        let y = self.feed_forward.forward(y);
+        let y = self.feed_forward.forward(y, tap);
         tap.see(|| "layers.0.feed_forward".into(), &y);
         self.ffn_norm2.forward_modulated(y, gate_mlp, Some(x))
     }
@@ -656,8 +656,10 @@ impl<B: Kernels> FeedForward<B> {
     }
 
     /// x → `w2(silu(w1 x) · w3 x)`
-    fn forward(&self, x: Tensor<B, 3>) -> Tensor<B, 3> {
-        self.w2.forward(B::swiglu(self.w13.forward(x)))
+    fn forward(&self, x: Tensor<B, 3>, tap: &mut Tap) -> Tensor<B, 3> {
+        let hidden = B::swiglu(self.w13.forward(x));
+        tap.see(|| "layers.0.feed_forward.hidden".into(), &hidden);
+        self.w2.forward(hidden)
     }
 }
 

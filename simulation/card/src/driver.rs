@@ -186,8 +186,7 @@ extern "C" fn cuDeviceGetAttribute(value: Out<i32>, attribute: u32) -> u32 {
         4 => 64,
         5..=7 => GRID_MAX[attribute as usize - 5],
         10 => crate::warp::LANES,
-        // Multiprocessors.
-        16 => 132,
+        16 => setting("CARD_MULTIPROCESSORS", 132),
         18 => setting("CARD_INTEGRATED", 0),
         75 => capability / 10,
         76 => capability % 10,

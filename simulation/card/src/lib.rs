@@ -28,6 +28,7 @@
 //! | `CARD_GIB` | memory in GiB; may have a fraction | 24 |
 //! | `CARD_USED_MB` | memory that the CUDA context and other programs use | 0 |
 //! | `CARD_CAPABILITY` | compute capability | 90 |
+//! | `CARD_MULTIPROCESSORS` | the number of multiprocessors that it reports | 132 |
 //! | `CARD_INTEGRATED` | 1: it reports that it shares the host's memory | 0 |
 //! | `CARD_CUDNN` | the version that cuDNN reports | 91301 |
 //! | `CARD_CUDNN_BROKEN` | `attention` or `convolutions`: that operation writes no output. `large-attention` or `large-convolutions`: only above 2²⁹ multiply-adds | |

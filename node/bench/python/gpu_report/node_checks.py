@@ -1,140 +1,168 @@
-"""The items of the checklist that need a running node."""
+"""The parts that kill nodes and engines, and the one that selects GPUs."""
 
 import os
 import signal
-import socket
-import subprocess
-import tempfile
 import time
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from dataclasses import dataclass
-from pathlib import Path
+from collections.abc import Callable
 
-from harness import NOT_RUN, PROMPT, Harness, Result, Run, block, run, used_gpu_bytes, verdict
+from cluster import Cluster, Generated, Json, running
+from harness import (
+    FAILED,
+    NEEDS_GPU,
+    NOT_RUN,
+    Harness,
+    Result,
+    gpu_bytes,
+    heading,
+    row,
+    verdict,
+)
+from timings import seconds_per_image
 
-START_TIMEOUT_S = 1200
+# "An orange cat sits on a windowsill in an old town, with falling snow and red lanterns outside."
+PROMPT = "一只橘猫坐在古镇的窗台上，窗外飘着雪，挂着红灯笼"
+# More than Turbo's eight, so that a fast GPU is still busy when the signal arrives.
+STEPS = 16
+# Of all steps of the job.
+KILLED_AFTER_SHARE = 3 / 8
+# What two engines in BF16 take.
+TWO_ENGINES_BYTES = 60 * 10**9
 # A CUDA context alone takes more than this.
 ENGINE_BYTES_MIN = 100 << 20
-JOBS_PER_GPU = 4
-NEEDS_NODE = Result(NOT_RUN, "It needs a node on a real GPU.")
 
 
-@dataclass
-class Node:
-    harness: Harness
-    process: subprocess.Popen[bytes]
-    endpoint: str
-    log: Path
+def main_job(harness: Harness, precision: str) -> Result:
+    """Runs one job undisturbed, then kills its worker midway: without checkpoints, and with them."""
+    # With one engine, the job waits until its worker has started again.
+    has_room = harness.is_emulated or sum(gpu_bytes("free")[:1]) >= TWO_ENGINES_BYTES
+    engines = 2 if has_room else 1
+    size, fields = harness.sizes[0], job_fields(harness, PROMPT)
 
-    def engines(self) -> list[int]:
-        """Returns the process ids of its children."""
-        lists = Path(f"/proc/{self.process.pid}/task").glob("*/children")
-        return [int(pid) for children in lists for pid in children.read_text().split()]
+    with running(harness, "--precision", precision, engines=engines) as cluster:
+        cluster.wait_for_engines()
+        first_start_s = time.perf_counter() - cluster.started_at
+        classes = set(cluster.classes())
+        harness.note(f"{engines} of three nodes have an engine: `{'`, `'.join(classes)}`.")
+        if precision == "int8" and not all("-int8" in it for it in classes):
+            return Result(FAILED, "The engines do not compute in INT8; their log says why.")
 
-    def client(self, *words: object) -> Run:
-        return run([self.harness.programs / "atelier", *words, "--endpoints", self.endpoint])
+        expected = cluster.generate(size, **fields)
+        runs = {"Again, undisturbed": cluster.generate(size, **fields)}
+        runs["Worker killed"] = with_killed_worker(cluster, fields)
 
-    def generate(self, name: str, *flags: object) -> Run:
-        edge, output = self.harness.edge, self.harness.scratch / f"{name}.png"
-        size = ["--width", edge, "--height", edge]
-        return self.client("generate", PROMPT, "--seed", 7, *size, "-o", output, *flags)
+    # Fast steps get no checkpoints by default.
+    flags = ["--precision", precision, "--set", "jobs.checkpoint_steps=1"]
+    with running(harness, *flags, engines=engines) as cluster:
+        cluster.wait_for_engines()
+        second_start_s = time.perf_counter() - cluster.started_at
+        runs[f"Worker killed, `{flags[-1]}`"] = last = with_killed_worker(cluster, fields)
 
-    def wait_until(self, holds: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + START_TIMEOUT_S
-        while not holds():
-            if self.process.poll() is not None or time.monotonic() > deadline:
-                raise RuntimeError(f"the node ended or made no progress\n{self.log.read_text()}")
-            time.sleep(0.02)
+    harness.note(
+        f"They were ready after {first_start_s:.1f} s, and again {second_start_s:.1f} s.\n"
+    )
+    harness.note(heading("Job", "Seconds", "Nodes", "Resumed after step", "Same bytes"))
+    for name, run in runs.items():
+        nodes = ", ".join(str(lease["node"]) for lease in leases(run.job))
+        is_same = "yes" if run.equals(expected) else "**no**"
+        harness.note(row(name, f"{run.seconds:.2f}", nodes, resumed_step(run.job), is_same))
+
+    images = {"The undisturbed image": harness.logs / "expected.png"}
+    images["The undisturbed image"].write_bytes(expected.png)
+    others = [run.png for run in runs.values() if not run.equals(expected)]
+    for number, png in enumerate(others):
+        (harness.logs / f"other-{number}.png").write_bytes(png)
+
+    step = resumed_step(last.job)
+    summary = (
+        f"{len(others)} of {len(runs)} further runs, two with a killed worker, gave other bytes."
+        f" With checkpoints, the job {f'resumed after step {step}' if step else 'did not resume'}."
+    )
+    return Result(verdict(not others and step > 0), summary, images=images)
 
 
-def free_ports() -> tuple[int, int]:
-    with socket.socket() as first, socket.socket() as second:
-        first.bind(("127.0.0.1", 0))
-        second.bind(("127.0.0.1", 0))
-        return first.getsockname()[1], second.getsockname()[1]
+def job_fields(harness: Harness, prompt: str) -> Json:
+    """The toy's steps take milliseconds, so its job has many images."""
+    count = 16 if harness.model() == harness.toy else 1
+    return {"prompt": prompt, "steps": STEPS, "count": count}
 
 
-@contextmanager
-def start(
-    harness: Harness, engines: int, devices: str, visible: str | None = None
-) -> Iterator[Node]:
-    """Runs a private node on loopback, from when so many engines are ready."""
-    directory, (grpc, http) = Path(tempfile.mkdtemp(dir=harness.scratch)), free_ports()
-    command = [str(harness.programs / "atelierd"), "start", "--backend", "cuda"]
-    command += ["--model", str(harness.model), "--device", devices, "--data", f"{directory}/data"]
-    command += ["--grpc", f"127.0.0.1:{grpc}", "--http", f"127.0.0.1:{http}"]
-    # The user's settings could make it join a cluster.
-    environment = {key: it for key, it in os.environ.items() if not key.startswith("ATELIER_")}
-    if visible is not None:
-        environment["CUDA_VISIBLE_DEVICES"] = visible
-    with (directory / "log").open("w") as log:
-        process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
-    node = Node(harness, process, f"http://127.0.0.1:{grpc}", directory / "log")
-    try:
-        node.wait_until(lambda: node.log.read_text().count("engine ready") >= engines)
-        yield node
-    finally:
-        process.terminate()
-        try:
-            process.wait(120)
-        except subprocess.TimeoutExpired:
-            process.kill()
+def with_killed_worker(cluster: Cluster, fields: Json) -> Generated:
+    def kill(node: int) -> None:
+        cluster.kill(node)
+        if cluster.engines == 1:
+            cluster.start(node)
+
+    return disturbed(cluster, fields, kill)
+
+
+def disturbed(cluster: Cluster, fields: Json, disturb: Callable[[int], None]) -> Generated:
+    """Runs a job, and passes its worker to `disturb` midway."""
+    begun = time.perf_counter()
+    job, is_disturbed = cluster.submit(cluster.harness.sizes[0], **fields), False
+    for event in cluster.follow(job):
+        job, progress = event["job"], event["progress"] or {}
+        if is_disturbed or progress.get("stage") != "denoise":
+            continue
+        done = progress["image"] * STEPS + progress["step"]
+        if done >= KILLED_AFTER_SHARE * STEPS * fields["count"]:
+            disturb(job["node"])
+            is_disturbed = True
+
+    generated = cluster.download(cluster.json("GET", f"/api/v1/jobs/{job['id']}"), begun)
+    if len(leases(generated.job)) < 2:
+        raise RuntimeError("the job ended before its worker could be killed")
+    return generated
+
+
+def leases(job: Json) -> list[Json]:
+    return job.get("lease_history") or [{"node": job["node"]}]
+
+
+def resumed_step(job: Json) -> int:
+    lease = leases(job)[-1]
+    return lease.get("resumed_image", 0) * STEPS + lease.get("resumed_step", 0)
 
 
 def killed_engine(harness: Harness) -> Result:
-    if harness.is_emulated:
-        return NEEDS_NODE
-    preview = harness.scratch / "preview.png"
-    with ThreadPoolExecutor() as pool, start(harness, 1, "cuda:0") as node:
-        node.generate("undisturbed", "--steps", 50).checked()
-        job = pool.submit(node.generate, "disturbed", "--steps", 50, "--preview", preview)
-        node.wait_until(lambda: preview.exists() or job.done())
-        if job.done():
-            job.result().checked()
-            return Result(NOT_RUN, "The job ended before the engine could be killed.")
-        [engine] = node.engines()
-        os.kill(engine, signal.SIGKILL)
-        job.result().checked()
-        has_survived, log = node.process.poll() is None, node.log.read_text()
-    images = {(harness.scratch / f"{it}.png").read_bytes() for it in ("undisturbed", "disturbed")}
+    fields = {"prompt": "a cat", "steps": STEPS, "count": 16}
+    with running(harness, nodes=1, model=harness.toy) as cluster:
+        cluster.wait_for_engines()
+        expected = cluster.generate(harness.sizes[0], **fields)
+        [engine] = cluster.engine_pids(1)
+        generated = disturbed(cluster, fields, lambda _: os.kill(engine, signal.SIGKILL))
+        has_survived = cluster.processes[1].poll() is None
+
+    is_same = generated.equals(expected)
     summary = (
-        f"The node {'survived' if has_survived else 'ended'}, and the job gave"
-        f" {'the same' if len(images) == 1 else 'another'} image."
+        f"The node {'survived' if has_survived else 'ended'}, and the toy's job gave"
+        f" {'the same' if is_same else 'another'} image."
     )
-    return Result(verdict(has_survived and len(images) == 1), summary, block(log))
+    return Result(verdict(has_survived and is_same), summary)
 
 
 def several_gpus(harness: Harness) -> Result:
     if harness.is_emulated:
-        return NEEDS_NODE
-    idle = used_gpu_bytes()
+        return NEEDS_GPU
+    idle = gpu_bytes("used")
     if len(idle) < 2 or "CUDA_VISIBLE_DEVICES" in os.environ:
         return Result(NOT_RUN, "It needs two GPUs or more, and CUDA_VISIBLE_DEVICES unset.")
-    cases = [
-        ("`--device auto`", "auto", None, list(range(len(idle)))),
-        ("`--device cuda:1`", "cuda:1", None, [1]),
-        ("`CUDA_VISIBLE_DEVICES=1`", "auto", "1", [1]),
+
+    cases: list[tuple[str, str, dict[str, str], list[int]]] = [
+        ("`--device auto`", "auto", {}, list(range(len(idle)))),
+        ("`--device cuda:1`", "cuda:1", {}, [1]),
+        ("`CUDA_VISIBLE_DEVICES=1`", "auto", {"CUDA_VISIBLE_DEVICES": "1"}, [1]),
     ]
-    rows = ["| Node | GPUs expected | GPUs in use | Engines | Images a minute |", "|---" * 5 + "|"]
+    harness.note(heading("Node", "GPUs expected", "GPUs in use", "Engines", "Seconds an image"))
     holds = True
-    for name, devices, visible, expected in cases:
-        with start(harness, len(expected), devices, visible) as node:
-            now = used_gpu_bytes()
+    for name, devices, variables, expected in cases:
+        with running(harness, nodes=1, devices=devices, variables=variables) as cluster:
+            cluster.wait_for_engines(len(expected))
+            now = gpu_bytes("used")
             used = [gpu for gpu, before in enumerate(idle) if now[gpu] - before > ENGINE_BYTES_MIN]
-            engines = len(node.engines())
-            # The first jobs compile kernels.
-            images_a_minute(node, len(expected))
-            rate = images_a_minute(node, JOBS_PER_GPU * len(expected))
+            engines = len(cluster.engine_pids(1))
+            seconds = seconds_per_image(cluster, harness.load_s, clients=4 * len(expected))
         holds &= used == expected and engines == len(expected)
-        rows.append(f"| {name} | {expected} | {used} | {engines} | {rate:.1f} |")
-    summary = f"Three ways to select among {len(idle)} GPUs, with one engine on each."
-    return Result(verdict(holds), summary, "\n".join(rows))
-
-
-def images_a_minute(node: Node, jobs: int) -> float:
-    begun = time.monotonic()
-    with ThreadPoolExecutor(jobs) as pool:
-        list(pool.map(lambda job: node.generate(f"job-{job}").checked(), range(jobs)))
-    return 60 * jobs / (time.monotonic() - begun)
+        harness.note(row(name, expected, used, engines, f"{seconds:.3f}"))
+    return Result(
+        verdict(holds), f"Three ways to select among {len(idle)} GPUs, an engine on each."
+    )

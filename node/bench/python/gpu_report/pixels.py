@@ -1,4 +1,4 @@
-"""Reads the engine's PNG files with the standard library alone.
+"""Reads the engine's PNG files and writes a mask, with the standard library alone.
 
 Source: W3C, Portable Network Graphics, "Filtering".
 """
@@ -14,6 +14,25 @@ def mean_difference(first: Path, second: Path) -> float:
     """Returns the mean absolute difference of two images of one size, of 255."""
     differences = [abs(a - b) for a, b in zip(read(first), read(second), strict=True)]
     return sum(differences) / len(differences)
+
+
+def right_half(edge: int) -> bytes:
+    """Returns a square grey PNG that is black on the left and white on the right."""
+
+    def chunk(name: bytes, data: bytes) -> bytes:
+        return (
+            struct.pack(">I", len(data)) + name + data + struct.pack(">I", zlib.crc32(name + data))
+        )
+
+    header = chunk(b"IHDR", struct.pack(">IIBBBBB", edge, edge, 8, 0, 0, 0, 0))
+    # A row starts with its filter, which is none.
+    row = bytes(1 + edge // 2) + b"\xff" * (edge - edge // 2)
+    return (
+        b"\x89PNG\r\n\x1a\n"
+        + header
+        + chunk(b"IDAT", zlib.compress(row * edge))
+        + chunk(b"IEND", b"")
+    )
 
 
 def read(path: Path) -> bytes:

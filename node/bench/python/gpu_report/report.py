@@ -1,111 +1,262 @@
-"""Runs the checklist of docs/guides/gpu.md for `make gpu-report`, and writes one Markdown file.
+"""Checks and times Atelier on this machine's GPU, and writes the results as they come.
 
-A check that fails does not stop the others. Exits with 1 if any failed.
+A part that fails or hangs does not stop the others. Exits with 1 if any failed.
 """
 
 import argparse
-import base64
 import datetime
+import os
+import shutil
+import signal
 import sys
 import tempfile
+import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from functools import cache, partial
 from pathlib import Path
+from typing import NamedTuple
 
 import engine_checks
+import kernel_profile
 import node_checks
-from harness import FAILED, NOT_RUN, PASSED, Harness, Result, block, run
+import peers
+import timings
+from harness import (
+    FAILED,
+    NOT_RUN,
+    PASSED,
+    Harness,
+    Result,
+    block,
+    heading,
+    query_gpus,
+    row,
+)
 
-Check = Callable[[Harness], Result]
+
+class Part(NamedTuple):
+    check: Callable[[Harness], Result]
+    limit_s: float
+    needs_model: bool = True
 
 
-def unload_driver(_: Harness) -> Result:
-    return Result(NOT_RUN, "It needs root and would end every program that uses the GPU.")
+# As in docs/guides/gpu.md.
+PARTS = {
+    "kernels": Part(engine_checks.kernels, 300, needs_model=False),
+    "parity": Part(engine_checks.parity, 300, needs_model=False),
+    "toy": Part(engine_checks.toy_image, 180, needs_model=False),
+    "main": Part(partial(node_checks.main_job, precision="auto"), 480),
+    "main-int8": Part(partial(node_checks.main_job, precision="int8"), 480),
+    "requests": Part(partial(timings.requests, precision="auto", with_kinds=True), 600),
+    "profile": Part(partial(kernel_profile.profile, precision="auto"), 240),
+    "model": Part(engine_checks.whole_model, 240),
+    "plan": Part(engine_checks.plan, 300, needs_model=False),
+    "refusals": Part(engine_checks.refusals, 300),
+    "engine-kill": Part(node_checks.killed_engine, 180, needs_model=False),
+    "gpus": Part(node_checks.several_gpus, 900),
+    "plain": Part(partial(timings.requests, precision="auto", with_kinds=False), 420),
+    "libraries": Part(peers.libraries, 120, needs_model=False),
+    "eager": Part(partial(peers.diffusers, mode="eager"), 420),
+    "compiled": Part(partial(peers.diffusers, mode="compiled"), 900),
+    "plain-int8": Part(partial(timings.requests, precision="int8", with_kinds=False), 420),
+    "profile-int8": Part(partial(kernel_profile.profile, precision="int8"), 240),
+}
+NAMES = list(PARTS)
+SELECTIONS = {
+    "default": NAMES[: NAMES.index("plain")],
+    "compare": ["plain", "libraries", "eager", "compiled"],
+    "int8": ["plain-int8", "profile-int8"],
+}
+# What the generated model takes on disk, with a cluster's copies of a ControlNet.
+DISK_BYTES = 42 * 10**9
 
 
-# Numbered as in docs/guides/gpu.md.
-CHECKLIST: list[tuple[str, Check]] = [
-    ("1. Kernels", engine_checks.kernels),
-    ("1. Parity", engine_checks.parity),
-    ("2. An image", engine_checks.image),
-    ("2. An image in INT8", engine_checks.int8),
-    ("2. The weights' sanity check", engine_checks.sanity),
-    ("3. Determinism", engine_checks.determinism),
-    ("3. Speed in BF16 and INT8, beside diffusers", engine_checks.speed),
-    ("4. The plan, stage by stage", engine_checks.footprint),
-    ("4. The plan, in INT8", engine_checks.int8_footprint),
-    ("4. The plan, for a whole image", engine_checks.peak),
-    ("5. Loading", engine_checks.loading),
-    ("6. Profile", engine_checks.profile),
-    ("7. Requests that may not fit", engine_checks.refusals),
-    ("7. A killed engine", node_checks.killed_engine),
-    ("7. An unloaded driver", unload_driver),
-    ("8. Several GPUs", node_checks.several_gpus),
-]
+class TimeLimit(BaseException):
+    """Ends a part. It is no `Exception`, so that only `attempt` catches it."""
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--model", type=Path, required=True)
-    parser.add_argument("--programs", type=Path, required=True, help="has examples/draw")
-    parser.add_argument("--output", type=Path, required=True)
-    parser.add_argument("--emulated", action="store_true")
-    parser.add_argument("--generated", action="store_true", help="the model has random weights")
-    parser.add_argument("--edge", type=int, default=1024, help="of the model's images, in pixels")
+    arguments = parse_arguments()
+    for stop in (signal.SIGTERM, signal.SIGHUP):
+        # Unwinds as Ctrl-C does, so that no node outlives the report.
+        signal.signal(stop, signal.default_int_handler)
+
+    output, results = arguments.output, dict[str, tuple[Result, float]]()
+    shutil.rmtree(output / "logs", ignore_errors=True)
+    (output / "logs/setup").mkdir(parents=True)
+    with prepared(arguments) as harness:
+        header = describe(harness, arguments.model)
+        for name in arguments.parts:
+            (output / "report.md").write_text(markdown(header, results, arguments.parts, output))
+            print(f"{name}:", flush=True)
+            begun = time.monotonic()
+            fresh = output / "logs" / name
+            result = attempt(harness, PARTS[name], fresh, arguments.time_scale)
+            results[name] = (result, time.monotonic() - begun)
+            print(
+                f"  {result.verdict} after {results[name][1]:.0f} s. {result.summary}", flush=True
+            )
+        (output / "report.md").write_text(markdown(header, results, arguments.parts, output))
+
+    print(f"{tally(results)}\nwrote {output / 'report.md'}")
+    sys.exit(any(result.verdict == FAILED for result, _ in results.values()))
+
+
+def absolute(path: str) -> Path:
+    """Programs run in the kit's folder, where a relative path would name another file."""
+    return Path(path).absolute()
+
+
+def parse_arguments() -> argparse.Namespace:
+    selections = (f"  {name}: {' '.join(parts)}" for name, parts in SELECTIONS.items())
+    parser = argparse.ArgumentParser(
+        prog="gpu-report",
+        description=__doc__,
+        epilog="\n".join(["selections and their parts:", *selections]),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    option = parser.add_argument
+    option("parts", nargs="*", metavar="PART", help="parts or selections [default: default]")
+    option("--model", type=absolute, help="a model's directory [default: a generated one of 33 GB]")
+    option("--output", type=absolute, default="gpu-results", help="[default: %(default)s]")
+    option("--scratch", type=absolute, help="the folder for temporary files [default: --output]")
+    option("--edge", type=int, default=1024, help="of the usual image [default: %(default)s]")
+    option("--load-seconds", type=float, default=30, help="of four clients [default: %(default)s]")
+    option("--time-scale", type=float, default=1, help="multiplies each part's time limit")
+    option("--emulated", action="store_true", help="for `make gpu-report` without a GPU")
+    option("--kit", type=absolute, required=True, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as scratch:
+
+    names = [
+        name for word in arguments.parts or ["default"] for name in SELECTIONS.get(word, [word])
+    ]
+    arguments.parts = list(dict.fromkeys(names))
+    for name in set(names) - set(PARTS):
+        parser.error(f"there is no part {name}; see --help")
+    if arguments.edge < 64 or arguments.edge % 32:
+        parser.error(f"--edge is {arguments.edge}, expected a multiple of 32 from 64 on")
+    if not arguments.time_scale > 0:
+        parser.error("--time-scale must be more than 0")
+    if arguments.model and not arguments.model.exists():
+        parser.error(f"{arguments.model} does not exist")
+    if not arguments.emulated and not shutil.which("nvidia-smi"):
+        parser.error("there is no nvidia-smi; install NVIDIA's driver, or use --gpus all in Docker")
+    return arguments
+
+
+@contextmanager
+def prepared(arguments: argparse.Namespace) -> Iterator[Harness]:
+    """Makes the scratch folder, and starts to generate the model while the first parts run."""
+    with ExitStack() as stack:
+        parent = arguments.scratch or arguments.output
+        parent.mkdir(parents=True, exist_ok=True)
+        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=parent)))
+        given = arguments.model or (arguments.kit / "toy/model" if arguments.emulated else None)
+        model = given or scratch / "model"
         harness = Harness(
-            arguments.model, arguments.programs, Path(scratch), arguments.emulated, arguments.edge
+            kit=arguments.kit,
+            scratch=scratch,
+            is_emulated=arguments.emulated,
+            edge=arguments.edge,
+            load_s=arguments.load_seconds,
+            model=lambda: model,
+            is_generated=given is None,
+            logs=arguments.output / "logs/setup",
         )
-        harness.is_generated = arguments.generated
-        results = {title: attempt(title, check, harness) for title, check in CHECKLIST}
-        arguments.output.write_text(markdown(harness, results))
-    print(f"{tally(results)}\nwrote {arguments.output}")
-    sys.exit(any(result.verdict == FAILED for result in results.values()))
+        if given or not any(PARTS[name].needs_model for name in arguments.parts):
+            yield harness
+            return
+
+        free = shutil.disk_usage(scratch).free
+        if free < DISK_BYTES:
+            sys.exit(
+                f"error: the generated model needs {DISK_BYTES / 1e9:.0f} GB, and {parent} has"
+                f" {free / 1e9:.0f} GB free; use --scratch or --model"
+            )
+        command = [harness.program("checkpoint"), "generate", "--outliers", model]
+        wait = cache(stack.enter_context(harness.started(command)))
+
+        def with_real_tokenizer() -> Path:
+            wait().checked()
+            shutil.rmtree(model / "tokenizer")
+            shutil.copytree(harness.kit / "tokenizer", model / "tokenizer")
+            return model
+
+        harness.model = cache(with_real_tokenizer)
+        yield harness
 
 
-def attempt(title: str, check: Check, harness: Harness) -> Result:
-    print(f"{title}: ", end="", flush=True)
+def attempt(harness: Harness, part: Part, logs: Path, time_scale: float) -> Result:
+    def expire(*_: object) -> None:
+        raise TimeLimit
+
+    logs.mkdir()
+    harness.logs, harness.notes = logs, []
+    limit_s = part.limit_s * time_scale
+    signal.signal(signal.SIGALRM, expire)
     try:
-        result = check(harness)
-    except Exception as error:  # noqa: BLE001 - whatever stops a check belongs in the report
-        summary = str(error).partition("\n")[0]
-        result = Result(FAILED, f"The check stopped: {summary}", block(traceback.format_exc()))
-    print(f"{result.verdict}. {result.summary}", flush=True)
-    return result
+        signal.setitimer(signal.ITIMER_REAL, limit_s)
+        try:
+            result = part.check(harness)
+        finally:
+            signal.setitimer(signal.ITIMER_REAL, 0)
+    except TimeLimit:
+        summary = f"It did not end within {limit_s:g} s; `--time-scale` allows more."
+        result = Result(FAILED, summary, last_lines(logs))
+    except Exception as error:  # noqa: BLE001 - whatever stops a part belongs in the report
+        summary = "It stopped: " + str(error).partition("\n")[0]
+        result = Result(FAILED, summary, f"{block(traceback.format_exc())}\n\n{last_lines(logs)}")
+    return replace(result, details="\n".join([*harness.notes, "", result.details]).strip())
 
 
-def tally(results: dict[str, Result]) -> str:
-    verdicts = [result.verdict for result in results.values()]
-    return ", ".join(f"{verdicts.count(it)} {it}" for it in (PASSED, FAILED, NOT_RUN)) + "."
+def last_lines(logs: Path) -> str:
+    """Returns the end of the logs that were written last."""
+    latest = sorted(logs.glob("*.log"), key=os.path.getmtime)[-3:]
+    return "\n\n".join(f"`{it.name}`:\n\n{block(it.read_text(errors='replace'))}" for it in latest)
 
 
-def markdown(harness: Harness, results: dict[str, Result]) -> str:
-    commit = run(["git", "describe", "--always", "--dirty"]).output.strip()
-    lines = ["# GPU report", "", f"{datetime.date.today()}, commit {commit}. {tally(results)}", ""]
+def describe(harness: Harness, model: Path | None) -> str:
+    version = (harness.kit / "VERSION").read_text().strip()
+    lines = [f"{datetime.date.today()}, Atelier {version}, {len(os.sched_getaffinity(0))} cores."]
     if harness.is_emulated:
-        lines += [
-            "**There is no GPU here. The checks ran on the emulator, and nothing was timed.**",
-            "The emulator cannot compute a full-size model, so only the toy generated images.",
-        ]
-    else:
-        query = "--query-gpu=name,memory.total,compute_cap,driver_version"
-        gpus = run(["nvidia-smi", query, "--format=csv"]).output
-        lines += [f"Model: `{harness.model}`.", "", block(gpus)]
-    lines += ["", "| Item | Verdict | Result |", "|---|---|---|"]
-    for title, result in results.items():
+        lines.append(
+            "**There is no GPU here.** Kernels ran on the emulator and nodes on the CPU, with"
+            f" `{model or 'the toy'}`. No time says anything of a GPU."
+        )
+        return "\n".join(lines)
+
+    lines.append(f"Model: `{model}`." if model else "The model has generated weights.")
+    gpus = query_gpus(["name", "memory.total", "compute_cap", "driver_version", "power.limit"])
+    search = harness.run([harness.program("with_cuda"), "true"]).output.splitlines()[1:]
+    columns = "GPU, MiB, compute capability, driver, watts:"
+    return "\n".join([*lines, "", block("\n".join([columns, *gpus, "", *search]))])
+
+
+def tally(results: dict[str, tuple[Result, float]]) -> str:
+    verdicts = [result.verdict for result, _ in results.values()]
+    counts = ", ".join(f"{verdicts.count(it)} {it}" for it in (PASSED, FAILED, NOT_RUN))
+    return f"{counts}, in {sum(seconds for _, seconds in results.values()):.0f} s."
+
+
+def markdown(
+    header: str, results: dict[str, tuple[Result, float]], parts: list[str], output: Path
+) -> str:
+    lines = ["# GPU report", "", header, "", tally(results), ""]
+    lines.append(heading("Part", "Verdict", "Seconds", "Result"))
+    for name, (result, seconds) in results.items():
         verdict = f"**{FAILED}**" if result.verdict == FAILED else result.verdict
-        lines.append(f"| {title} | {verdict} | {result.summary.replace('|', '/')} |")
-    # The images are embedded, at the end, so that the report is one file and stays readable.
-    embedded = []
-    for title, result in results.items():
+        lines.append(row(name, verdict, f"{seconds:.0f}", result.summary))
+    lines += [row(name, "unfinished", "", "") for name in parts if name not in results]
+
+    for name, (result, _) in results.items():
         if result.details or result.images:
-            lines += ["", f"## {title}", "", result.details]
+            lines += ["", f"## {name}", "", result.details]
         for caption, path in result.images.items():
-            lines += ["", f"{caption}:", "", f"![{caption}][{path.stem}]"]
-            data = base64.b64encode(path.read_bytes()).decode()
-            embedded.append(f"[{path.stem}]: data:image/png;base64,{data}")
-    return "\n".join([*lines, "", *embedded, ""])
+            lines += ["", f"{caption}:", "", f"![{caption}]({path.relative_to(output)})"]
+    return "\n".join([*lines, ""])
 
 
 if __name__ == "__main__":

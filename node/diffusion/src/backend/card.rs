@@ -15,7 +15,9 @@ use cubecl::config::memory::PersistentMemory;
 use cubecl::config::{CubeClRuntimeConfig, RuntimeConfig};
 use cubecl::cuda::CudaRuntime;
 use cudarc::driver::result::{device, mem_pool};
-use cudarc::driver::sys::CUdevice_attribute::CU_DEVICE_ATTRIBUTE_INTEGRATED;
+use cudarc::driver::sys::CUdevice_attribute::{
+    CU_DEVICE_ATTRIBUTE_INTEGRATED, CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT,
+};
 use cudarc::driver::sys::CUmemPool_attribute::CU_MEMPOOL_ATTR_RELEASE_THRESHOLD;
 use cudarc::driver::{self, CudaContext, DriverError};
 
@@ -44,7 +46,8 @@ pub struct Card {
     pub device: CudaDevice,
     /// As its driver calls it.
     pub name: String,
-    /// Its name and the versions of what compiles its kernels and of the libraries that are used: another one may give other bits.
+    /// Its name, its number of multiprocessors, and the versions of the driver, the compiler and the
+    /// libraries in use. A GPU of another kind may give other bits.
     pub kind: String,
     /// Its memory, but for what other programs had when it was opened.
     pub memory_bytes: u64,
@@ -126,7 +129,10 @@ impl Card {
 
     /// Runs the first kernel, checks the libraries and measures the memory.
     fn start(Gpu { context, name, capability }: Gpu, nvrtc: &str) -> Result<Self, String> {
-        let kind = format!("{name}-driver-{}-nvrtc-{nvrtc}", driver_version());
+        // cuBLAS promises equal bits only for equal counts, and GPUs of one name differ in them.
+        let multiprocessors =
+            context.attribute(CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT).map_err(refused)?;
+        let kind = format!("{name}-{multiprocessors}sm-driver-{}-nvrtc-{nvrtc}", driver_version());
         let uuid =
             context.uuid().map_err(refused)?.bytes.map(|byte| format!("{byte:02x}")).concat();
         configure(KernelCache::of_user(&uuid, &kind).map(|cache| CACHE.get_or_init(|| cache)));

@@ -6,7 +6,7 @@
 //!
 //! | | where NVIDIA's [`libraries`] are | else |
 //! |---|---|---|
-//! | products | [`cublas`] | burn's kernel for tensor cores |
+//! | products | [`cublas`] | burn's kernel for tensor cores, see [`fallback`] |
 //! | convolutions | [`cudnn`] | the same |
 //! | attention | [`cudnn`] | ours, in CubeCL |
 //! | packed weights | ours: widened to BF16 before each product, see [`matrix`] | the same |
@@ -21,6 +21,7 @@ mod attention;
 mod checks;
 mod cublas;
 mod cudnn;
+mod fallback;
 mod group_norm;
 mod int8;
 pub(crate) mod libraries;
@@ -32,19 +33,14 @@ mod widen;
 use std::ops::Range;
 use std::sync::OnceLock;
 
-use burn_cubecl::kernel::conv::{ConvStrategy, conv_forward};
 use burn_cubecl::kernel::into_contiguous;
 use burn_cubecl::ops::numeric::empty_device_contiguous_dtype;
 use burn_cubecl::tensor::CubeTensor;
 use burn_cuda::{Cuda, CudaDevice};
-use burn_tensor::ops::ConvOptions;
 use burn_tensor::{DType, Shape, Tensor, TensorData, TensorPrimitive};
 use cubecl::Runtime;
 use cubecl::cuda::CudaRuntime;
 use cubecl::prelude::{ArrayArg, CubeCount, CubeDim};
-use cubek::matmul::definition::{MatmulElems, MatmulGlobalElems};
-use cubek::matmul::launch::{Strategy, launch_ref};
-use cubek::std::InputBinding;
 
 pub(crate) use self::int8::check::run as check_int8;
 use self::matrix::{Matrix, Operand};
@@ -128,6 +124,11 @@ impl Kernels for Cuda {
         product(x, weight.transpose(), dtype)
     }
 
+    fn matmul(left: Tensor<Self, 2>, right: Tensor<Self, 2>) -> Tensor<Self, 2> {
+        let dtype = left.dtype();
+        product(left, right, dtype)
+    }
+
     fn add_projection(
         y: Tensor<Self, 2>,
         first: usize,
@@ -168,7 +169,7 @@ impl Kernels for Cuda {
         let (x, options) = plain::resampled(x, kind);
         libraries::cudnn_for_convolutions()
             .and_then(|cudnn| cudnn.convolve([&x, &weight], &bias, &options))
-            .unwrap_or_else(|| convolve_by_burn([x, weight], bias, options))
+            .unwrap_or_else(|| fallback::convolve([x, weight], bias, &options))
     }
 
     fn convolution_of_windows(
@@ -307,47 +308,20 @@ fn sent(data: TensorData, device: &CudaDevice) -> Tensor<Cuda, 1> {
     tensor(values)
 }
 
-fn convolve_by_burn(
-    [x, weight]: [Tensor<Cuda, 4>; 2],
-    bias: Tensor<Cuda, 1>,
-    options: ConvOptions<2>,
-) -> Tensor<Cuda, 4> {
-    let strategy = match x.dtype() {
-        DType::F32 => ConvStrategy::Direct,
-        _ => ConvStrategy::ImplicitGemm,
-    };
-    let output = conv_forward(raw(x), raw(weight), Some(raw(bias)), options, strategy);
-    tensor(output.expect("a card that was accepted has tensor cores for BF16"))
-}
-
 /// `left · right` over the last two axes, summed in F32.
 fn product<const D: usize>(
     left: Tensor<Cuda, D>,
     right: Tensor<Cuda, D>,
     dtype: DType,
 ) -> Tensor<Cuda, D> {
-    libraries::cublas()
-        .and_then(|cublas| cublas.product(&left, &right, dtype))
-        .unwrap_or_else(|| product_by_burn(left, right, dtype))
-}
+    if let Some(output) = libraries::cublas().and_then(|it| it.product(&left, &right, dtype)) {
+        return output;
+    }
 
-fn product_by_burn<const D: usize>(
-    left: Tensor<Cuda, D>,
-    right: Tensor<Cuda, D>,
-    dtype: DType,
-) -> Tensor<Cuda, D> {
-    let (mut dims, factors) = (left.dims(), left.dtype().into());
+    let mut dims = left.dims();
     dims[D - 1] = right.dims()[D - 1];
     let output = empty(&left, dims, dtype);
-    let strategy = match left.dtype() {
-        DType::F32 => Strategy::Naive,
-        _ => Strategy::SimpleCyclicCmma(Default::default()),
-    };
-    let types = MatmulGlobalElems { lhs: factors, rhs: factors, out: dtype.into() };
-    let [left, right] = [left, right].map(|x| InputBinding::new(raw(x).binding(), factors));
-    let (out, types) = (output.clone().binding(), &mut MatmulElems::from_globals(&types));
-    launch_ref(&strategy, &output.client, left, right, out, types)
-        .expect("a card that was accepted has tensor cores for BF16");
+    fallback::multiply(raw(left), raw(right), &output);
     tensor(output)
 }
 

@@ -3,20 +3,8 @@
 use std::ops::Range;
 
 use super::Channels;
+use super::outliers::{self, Change};
 use crate::weights::Wanted;
-
-/// How many times larger than the rest the outlier channels of a tensor are.
-const OUTLIER_GAINS: [f32; 4] = [100.0, 200.0, 500.0, 1000.0];
-/// Tensors with one value or row for each input channel of the next linear layer.
-const BEFORE_LINEAR: [&str; 7] = [
-    ".attention_norm1.weight",
-    ".ffn_norm1.weight",
-    ".to_v.weight",
-    ".w3.weight",
-    ".input_layernorm.weight",
-    ".post_attention_layernorm.weight",
-    ".up_proj.weight",
-];
 
 /// What chooses the values of a checkpoint.
 #[derive(Clone, Copy)]
@@ -30,8 +18,7 @@ pub(super) struct Values {
     key: u64,
     centre: f32,
     spread: f32,
-    /// The places of each outlier channel, and how many times larger they are.
-    outliers: Vec<(Range<u64>, f32)>,
+    outliers: Vec<(Range<u64>, Change)>,
 }
 
 impl Values {
@@ -51,12 +38,10 @@ impl Values {
             // What remains of one axis is the weight of a norm.
             _ => (1.0, 0.1),
         };
-        let is_before_linear = BEFORE_LINEAR.iter().any(|ending| tensor.name.ends_with(ending));
-        // The autoencoder's attention has a `to_v` too.
-        let is_planted = channels == Channels::WithOutliers
-            && is_before_linear
-            && !tensor.name.contains("mid_block");
-        let outliers = if is_planted { outliers(&tensor.shape, key) } else { Vec::new() };
+        let outliers = match channels {
+            Channels::Even => Vec::new(),
+            Channels::WithOutliers => outliers::changes(tensor, spread, key),
+        };
         Self { key, centre, spread, outliers }
     }
 
@@ -66,9 +51,13 @@ impl Values {
             *value = self.at(place);
         }
         let end = first + out.len() as u64;
-        for (places, gain) in &self.outliers {
+        for (places, change) in &self.outliers {
             for place in places.start.max(first)..places.end.min(end) {
-                out[(place - first) as usize] *= gain;
+                let value = &mut out[(place - first) as usize];
+                *value = match *change {
+                    Change::Times(gain) => *value * gain,
+                    Change::To(planted) => planted,
+                };
             }
         }
     }
@@ -83,16 +72,4 @@ impl Values {
         let bell = (sum as f32 / 65_536.0 - 2.0) * 1.732_050_8;
         self.centre + self.spread * bell
     }
-}
-
-/// Chooses one channel in each of as many equal parts as there are gains.
-fn outliers(shape: &[usize], key: u64) -> Vec<(Range<u64>, f32)> {
-    let row = shape[1..].iter().product::<usize>() as u64;
-    let part = (shape[0] / OUTLIER_GAINS.len()).max(1) as u64;
-    let channels = (0..).map(|i: u64| i * part + (key >> (16 * i) & 0xFFFF) % part);
-    OUTLIER_GAINS
-        .into_iter()
-        .zip(channels)
-        .map(|(gain, at)| (at * row..(at + 1) * row, gain))
-        .collect()
 }

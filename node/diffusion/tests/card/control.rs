@@ -8,7 +8,7 @@ use atelier_diffusion::{
 
 #[test]
 fn the_gpu_generates_the_controlled_image_of_the_cpu() {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/toy/model").as_ref();
+    let directory = crate::TOY.as_ref();
     let source = ModelSource::of_directory(directory).expect("the toy");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let paths = [folder.path().join("lite")];

@@ -18,7 +18,7 @@ use safetensors::{Dtype, tensor::TensorView};
 
 use super::{assert_same_image, device, exact, random, sent};
 
-const TOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/toy/model");
+use crate::TOY;
 
 fn quantised(seed: u64, shape: [usize; 2]) -> PackedMatrix {
     PackedMatrix::int8(values(random(seed, shape) / 16.0), shape).expect("a shape for INT8")

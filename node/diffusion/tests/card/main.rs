@@ -26,10 +26,17 @@ use atelier_diffusion::{
 use burn_cuda::{Cuda, CudaDevice};
 use burn_flex::{Flex, FlexDevice};
 use burn_tensor::{DType, Tensor, TensorData};
+use cubek::matmul::components::tile::TileMatmulKind;
 use cubek::matmul::definition::{MatmulElems, MatmulGlobalElems};
-use cubek::matmul::launch::{Strategy, launch_ref};
+use cubek::matmul::launch::launch_tiling::launch_ref;
+use cubek::matmul::routines::BlueprintStrategy;
+use cubek::matmul::routines::simple::{SimpleAlgorithm, SimpleArgs};
 use cubek::std::InputBinding;
 
+/// Relative to the working directory, which is this crate or the GPU kit.
+const TOY: &str = "toy/model";
+/// Wrong values that a failure shows.
+const SHOWN_MAX: usize = 8;
 /// What one rounding to BF16 may cost, of the value.
 const ROUNDING: f32 = 1.0 / 256.0;
 
@@ -65,10 +72,12 @@ fn assert_near<const D: usize>(ours: Tensor<Cuda, D>, plain: Tensor<Flex, D>, ro
     let dims = plain.dims();
     assert_eq!((ours.dims(), ours.dtype()), (dims, DType::BF16));
     let typical = plain.clone().square().mean().sqrt().into_scalar();
-    for (at, (a, b)) in ours.into_data().iter::<f32>().zip(values(plain)).enumerate() {
-        let allowed = roundings * ROUNDING * (b.abs() + typical);
-        assert!((a - b).abs() <= allowed, "value {at} of {dims:?} is {a}, not {b}");
-    }
+    let is_near = |a: f32, b: f32| (a - b).abs() <= roundings * ROUNDING * (b.abs() + typical);
+    let pairs = values(ours).into_iter().zip(values(plain)).enumerate();
+    let wrong: Vec<_> = pairs.filter(|(_, (a, b))| !is_near(*a, *b)).collect();
+    let first = wrong.iter().take(SHOWN_MAX).map(|(at, (a, b))| format!("\n{at} is {a}, not {b}"));
+    let first: String = first.collect();
+    assert!(wrong.is_empty(), "{} values of {dims:?} are wrong:{first}", wrong.len());
 }
 
 /// Our attention and the simulated card might share a wrong idea of where `mma` and `ldmatrix` have their values. This
@@ -83,8 +92,9 @@ fn the_card_lays_out_fragments_as_burn_expects() {
         let [a, b] = [sent(&left), laid_out].map(|x| InputBinding::new(bound(x), kind));
         let mut types =
             MatmulElems::from_globals(&MatmulGlobalElems { lhs: kind, rhs: kind, out: kind });
-        let strategy = Strategy::SimpleCyclicMma(Default::default());
-        launch_ref(&strategy, &client, a, b, bound(out.clone()), &mut types).expect("tensor cores");
+        let arguments = SimpleArgs { tile_matmul: TileMatmulKind::Mma, multi_rows: false };
+        let routine = BlueprintStrategy::<(), SimpleAlgorithm>::Inferred(arguments);
+        launch_ref(&client, a, b, bound(out.clone()), &routine, &mut types).expect("tensor cores");
         assert_near(out, left.clone().matmul(right.clone()), 1.0);
     }
 }
@@ -159,6 +169,7 @@ fn a_convolution_is_rounded_once() {
     for (kind, c_in, c_out) in cases {
         let (x, bias) = (random(1, [2, c_in, 6, 10]), random(3, [c_out]));
         let weight = random(2, [c_out, c_in, kind.edge(), kind.edge()]);
+        println!("{kind:?} from {c_in} to {c_out} channels");
         let ours = Cuda::convolve(sent(&x), sent(&weight), sent(&bias), kind);
         assert_near(ours, plain::convolve(x, weight, bias, kind), 1.0);
     }
@@ -234,6 +245,7 @@ fn attention_has_wide_scores_and_values_beyond_f16() {
         let [q, k, v] = [(1, heads, 4.0), (2, kv_heads, 1.0), (3, kv_heads, 131_072.0)]
             .map(|(seed, heads, size)| random(seed, [2, tokens, heads, head_dim]) * size);
         for mask in [Mask::None, Mask::Causal, Mask::Lengths(vec![tokens / 2, tokens - 3])] {
+            println!("{heads} heads of {head_dim}, {kv_heads} of keys, mask {mask:?}");
             let ours = Cuda::attend(sent(&q), sent(&k), among_others(&v), &mask);
             assert_near(ours, plain::attend(q.clone(), k.clone(), v.clone(), &mask), 2.0);
         }
@@ -287,7 +299,7 @@ fn a_transformer_with_heads_of_the_real_width_is_that_of_the_cpu() {
 
 #[test]
 fn the_card_draws_the_picture_of_the_cpu_and_the_same_bytes_again() {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/toy/model").as_ref();
+    let directory = TOY.as_ref();
     let [card, cpu] = [BackendChoice::Cuda, BackendChoice::Cpu]
         .map(|backend| AnyPipeline::load(backend, directory, &mut |_| {}).expect("the toy"));
     assert_same_image(&card, &cpu);
@@ -295,7 +307,7 @@ fn the_card_draws_the_picture_of_the_cpu_and_the_same_bytes_again() {
 
 #[test]
 fn the_gpu_generates_the_image_of_the_cpu_from_q8_0() {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/toy/model").as_ref();
+    let directory = TOY.as_ref();
     let source = ModelSource::of_directory(directory).expect("the toy");
     let [gpu, cpu] = [BackendChoice::Cuda, BackendChoice::Cpu].map(|backend| {
         let settings = LoadSettings { backend, ..LoadSettings::default() };

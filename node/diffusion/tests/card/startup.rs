@@ -23,7 +23,7 @@ fn the_gpu_opens() {
 #[test]
 fn the_gpu_opens_or_the_cpu_loads_the_toy() {
     tracing_subscriber::fmt().with_max_level(tracing::Level::INFO).with_ansi(false).init();
-    let toy = concat!(env!("CARGO_MANIFEST_DIR"), "/toy/model").as_ref();
+    let toy = crate::TOY.as_ref();
     let precision = std::env::var("PRECISION").map_or(Ok(Default::default()), |it| it.parse());
     let (source, watch) =
         (ModelSource::of_directory(toy), &mut Watch { progress: &mut |_| {}, bytes: None });
@@ -80,8 +80,14 @@ fn an_older_cudnn_is_used_for_convolutions() {
 
 #[test]
 fn only_the_broken_part_of_cudnn_is_dropped() {
-    check(&[("CARD_CUDNN_BROKEN", "attention")], &["-91301-convolutions ", "in attention it"]);
-    check(&[("CARD_CUDNN_BROKEN", "convolutions")], &["-91301-attention ", "in a convolution it"]);
+    check(
+        &[("CARD_CUDNN_BROKEN", "attention")],
+        &["-91301-convolutions ", "in attention over 1024 keys it"],
+    );
+    check(
+        &[("CARD_CUDNN_BROKEN", "convolutions")],
+        &["-91301-attention ", "in a convolution (Same) of 66x64 pixels"],
+    );
 }
 
 #[test]
@@ -149,6 +155,13 @@ fn the_class_of_a_gpu_does_not_depend_on_its_memory() {
     });
     assert!(less.contains("/cuda-bf16/"), "{less}");
     assert_eq!(less, more);
+}
+
+#[test]
+fn gpus_of_one_name_with_other_multiprocessors_are_of_another_kind() {
+    for count in ["132", "114"] {
+        check(&[("CARD_MULTIPROCESSORS", count)], &[&format!("kind=Simulated-card-{count}sm-")]);
+    }
 }
 
 #[test]

@@ -17,7 +17,7 @@ use burn_cuda::Cuda;
 
 use super::device;
 
-const TOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/toy/model");
+use crate::TOY;
 
 fn features(precision: Precision, storage: Storage, is_streamed: bool) -> Vec<f32> {
     let config = PipelineConfig::read(TOY.as_ref()).expect("the toy");

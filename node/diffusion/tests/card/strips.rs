@@ -11,7 +11,7 @@ use crate::{device, random};
 /// strips and the whole. Wherever the strips wait, any GPU has.
 #[test]
 fn strips_on_the_gpu_or_the_host_give_the_image_of_the_whole() {
-    let toy = concat!(env!("CARGO_MANIFEST_DIR"), "/toy/model").as_ref();
+    let toy = crate::TOY.as_ref();
     let (options, watch) =
         (LoadOptions::new(Precision::Bf16), &mut Watch { progress: &mut |_| {}, bytes: None });
     let model = Pipeline::<Cuda>::load_with(toy, device(), options, watch).expect("the toy");

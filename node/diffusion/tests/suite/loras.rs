@@ -51,6 +51,20 @@ fn a_model_draws_as_before_to_the_byte_when_its_loras_are_taken_off() {
 }
 
 #[test]
+fn a_generated_lora_changes_the_image() {
+    let folder = tempfile::TempDir::new().expect("a temporary folder");
+    let file = folder.path().join("generated.safetensors");
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_checkpoint"));
+    command.arg("generate-lora").arg(&file).arg("--model").arg(golden().join("pipeline"));
+    assert!(command.args(["--rank", "4"]).status().expect("the program runs").success());
+
+    let (mut model, wanted) = (golden_model(), request("a fox"));
+    let plain = draw(&model, &wanted);
+    model.adapt(&[Lora::read(&file, 1.0).expect("a LoRA")]).expect("it fits");
+    assert_ne!(draw(&model, &wanted), plain);
+}
+
+#[test]
 fn progress_is_reported_for_each_layer() {
     let (mut model, mut calls) = (golden_model(), 0);
     model.adapt_with_progress(&[golden_lora(1.0)], &mut || calls += 1).expect("it fits");

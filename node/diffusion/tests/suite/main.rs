@@ -10,6 +10,7 @@ mod int8;
 mod layout;
 mod loading;
 mod loras;
+mod outliers;
 mod parity;
 mod precision;
 mod preview;

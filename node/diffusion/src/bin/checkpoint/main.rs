@@ -32,6 +32,8 @@ enum Command {
     Generate(Generate),
     /// Write a ControlNet of a published layout, with random values.
     GenerateControlnet(GenerateControlnet),
+    /// Write a LoRA for all main blocks, with random values.
+    GenerateLora(GenerateLora),
     /// Tell what a model takes of a card's memory, without loading it.
     Plan(Plan),
     /// Load a model on the CPU; tell rate, peak memory and the SHA-256 of each file of weights.
@@ -61,18 +63,33 @@ struct Generate {
     /// Chooses the values.
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// Make a few channels 100 to 1,000 times larger than the rest, as in trained transformers.
+    /// Give the activations outliers as large as those of the trained model.
     #[arg(long)]
     outliers: bool,
 }
 
 #[derive(Args)]
 struct GenerateControlnet {
-    /// The safetensors file to write; it must not exist.
-    file: PathBuf,
+    #[command(flatten)]
+    adapter: Adapter,
     /// 1.0, 2.0, 2.1 or lite.
     #[arg(long, default_value = "lite")]
     layout: ControlLayout,
+}
+
+#[derive(Args)]
+struct GenerateLora {
+    #[command(flatten)]
+    adapter: Adapter,
+    /// The rank of each layer's change.
+    #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..))]
+    rank: u16,
+}
+
+#[derive(Args)]
+struct Adapter {
+    /// The safetensors file to write; it must not exist.
+    file: PathBuf,
     /// The model that it is for [default: the published Z-Image].
     #[arg(long, value_name = "DIR")]
     model: Option<PathBuf>,
@@ -112,10 +129,19 @@ struct Load {
     precision: Precision,
 }
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let done = match Cli::parse().command {
         Command::Generate(arguments) => generate(&arguments),
-        Command::GenerateControlnet(arguments) => generate_controlnet(&arguments),
+        Command::GenerateControlnet(GenerateControlnet { adapter, layout }) => {
+            generate_adapter(&adapter, |config, file| {
+                synthetic::write_controlnet(config, layout, file)
+            })
+        }
+        Command::GenerateLora(GenerateLora { adapter, rank }) => {
+            generate_adapter(&adapter, |config, file| {
+                synthetic::write_lora(config, rank.into(), file)
+            })
+        }
         Command::Plan(arguments) => plan(&arguments),
         Command::Load(arguments) => load(&arguments),
     };
@@ -172,16 +198,16 @@ fn generate(arguments: &Generate) -> Result<bool> {
     Ok(true)
 }
 
-fn generate_controlnet(
-    GenerateControlnet { file, layout, model }: &GenerateControlnet,
+fn generate_adapter(
+    Adapter { file, model }: &Adapter,
+    write: impl FnOnce(&PipelineConfig, &Path) -> std::io::Result<()>,
 ) -> Result<bool> {
     ensure!(!file.exists(), "{} exists; name a new file", file.display());
     let config = match model {
         Some(model) => ModelSource::of_directory(model)?.config().clone(),
         None => synthetic::published_config(),
     };
-    synthetic::write_controlnet(&config, *layout, file)
-        .with_context(|| format!("cannot write {}", file.display()))?;
+    write(&config, file).with_context(|| format!("cannot write {}", file.display()))?;
     println!("{}: {}", gigabytes(file.metadata()?.len()), file.display());
     Ok(true)
 }

@@ -16,7 +16,7 @@ use safetensors::Dtype;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::golden::{Array, File};
+use super::golden::{Array, File};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

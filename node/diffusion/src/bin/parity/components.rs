@@ -11,7 +11,7 @@ use burn_tensor::Tensor;
 use safetensors::Dtype;
 use serde_json::{Value, json};
 
-use crate::golden::{Array, File, Report, Set};
+use super::golden::{Array, File, Report, Set};
 
 /// A golden tensor on the device.
 pub(crate) fn input<B: Kernels, const D: usize>(

@@ -213,6 +213,10 @@ impl File {
         if let Some(limit) = limit_mean {
             text += &format!("  mean_abs {mean:.3e}  tol_mean {limit:.3e}");
         }
+        if let Some(at) = errors.iter().position(|error| *error > limit || error.is_nan()) {
+            let (ours, expected) = (got.values[at], golden.values[at]);
+            text += &format!("  value {at} of {:?} is {ours}, expected {expected}", got.shape);
+        }
         (holds, text)
     }
 }

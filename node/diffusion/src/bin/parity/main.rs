@@ -24,7 +24,7 @@ use burn_flex::{Flex, FlexDevice};
 
 use golden::{Report, Set};
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let report = match words[..] {

@@ -12,8 +12,8 @@ use atelier_diffusion::run::Guidance;
 use atelier_diffusion::transformer::RefinedCaption;
 use serde_json::Value;
 
-use crate::components::{input, output, pass};
-use crate::golden::{Array, File, Set};
+use super::components::{input, output, pass};
+use super::golden::{Array, File, Set};
 
 /// The refined caption of a prompt, tokenised as the reference does.
 fn caption<B: Kernels>(pipeline: &Pipeline<B>, prompt: &str) -> Result<Arc<RefinedCaption<B>>> {

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use atelier_diffusion::noise::torch_normal;
 
-use crate::golden::{Array, File};
+use super::golden::{Array, File};
 
 /// Tensors are called `seed{S}.n{N}`.
 pub(crate) fn check(file: &mut File) -> Result<()> {

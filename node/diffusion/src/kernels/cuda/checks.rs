@@ -91,7 +91,7 @@ impl Operands {
             let weight = view(&self.buffer, SECOND, [d_out, d_in]).transpose();
             let output = cublas.product(&x, &weight, DType::BF16).map(raw);
             let expected = |row, column| self.dot(row * d_in, SECOND + column * d_in, d_in);
-            agree("a product", output, [TOKENS, d_out], expected)
+            agree(&format!("a product of {d_in} inputs"), output, [TOKENS, d_out], expected)
         })
     }
 
@@ -116,7 +116,12 @@ impl Operands {
                 }
                 sum / total
             };
-            agree("attention", has_run.then(|| raw(output)), [tokens, WIDTH], expected)
+            agree(
+                &format!("attention over {keys} keys"),
+                has_run.then(|| raw(output)),
+                [tokens, WIDTH],
+                expected,
+            )
         })
     }
 
@@ -155,7 +160,9 @@ impl Operands {
             };
             (0..edge * edge).filter_map(tap).sum::<f32>() + self.value(THIRD + channel)
         };
-        agree("a convolution", output.map(raw), [size[0] * size[1], c_out], expected)
+        let what =
+            format!("a convolution ({kind:?}) of {height}x{width} pixels in {c_in} channels");
+        agree(&what, output.map(raw), [size[0] * size[1], c_out], expected)
     }
 
     fn value(&self, at: usize) -> f32 {
@@ -195,7 +202,7 @@ fn agree(
     let mut pairs = Vec::new();
     for places in sampled([rows, width]).collect::<Vec<_>>().chunks(COLUMNS) {
         let theirs = values(view(&output, places[0][0] * width, [width]));
-        pairs.extend(places.iter().map(|[row, column]| (theirs[*column], expected(*row, *column))));
+        pairs.extend(places.iter().map(|&[row, column]| (theirs[column], expected(row, column))));
     }
     let client = output.client.clone();
     drop(output);
@@ -203,8 +210,11 @@ fn agree(
     let typical = pairs.iter().map(|(_, ours)| ours.abs()).sum::<f32>() / pairs.len() as f32;
     let is_near =
         |theirs: f32, ours: f32| (theirs - ours).abs() <= TOLERANCE * (ours.abs() + typical);
-    match pairs.into_iter().find(|&(theirs, ours)| !is_near(theirs, ours)) {
-        Some((theirs, ours)) => Err(format!("in {what} it computes {theirs}, expected {ours}")),
+    let mut compared = sampled([rows, width]).zip(pairs);
+    match compared.find(|&(_, (theirs, ours))| !is_near(theirs, ours)) {
+        Some((place, (theirs, ours))) => Err(format!(
+            "in {what} it computes {theirs}, expected {ours}, at {place:?} of [{rows}, {width}]"
+        )),
         None => Ok(()),
     }
 }

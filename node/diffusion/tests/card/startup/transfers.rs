@@ -6,7 +6,7 @@ use atelier_diffusion::{
     Watch,
 };
 
-const TOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/toy/model");
+use crate::TOY;
 /// Two layers of seven matrices.
 const MATRICES: usize = 14;
 

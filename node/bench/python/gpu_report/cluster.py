@@ -1,0 +1,196 @@
+"""A private cluster on loopback, and a client of its HTTP API."""
+
+import http.client
+import itertools
+import json
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from harness import Harness, Size, kill
+
+Json = dict[str, Any]
+
+JSON = "application/json"
+SEED = 7
+# Numbers the prompts, so that none comes from an engine's cache.
+PROMPTS = itertools.count(1)
+
+
+@dataclass
+class Generated:
+    job: Json
+    # The first image.
+    png: bytes
+    # From the POST to the downloaded PNG.
+    seconds: float
+
+    def equals(self, other: "Generated") -> bool:
+        digests = [[image["digest"] for image in it.job["images"]] for it in (self, other)]
+        return self.png == other.png and digests[0] == digests[1]
+
+
+class Cluster:
+    """Nodes 1 to `engines` generate images. Clients talk to the last node."""
+
+    def __init__(
+        self,
+        harness: Harness,
+        nodes: int,
+        engines: int,
+        flags: Sequence[object],
+        variables: dict[str, str],
+    ) -> None:
+        self.harness, self.engines, self.flags, self.variables = harness, engines, flags, variables
+        self.directory = Path(tempfile.mkdtemp(dir=harness.scratch))
+        ports = iter(free_ports(2 * nodes))
+        self.http_ports = {node: next(ports) for node in range(1, nodes + 1)}
+        self.grpc_ports = {node: next(ports) for node in range(1, nodes + 1)}
+        self.gateway = nodes
+        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.logs: dict[int, Path] = {}
+        self.started_at = time.perf_counter()
+
+    def start(self, node: int) -> None:
+        peers = ",".join(f"{it}=http://127.0.0.1:{port}" for it, port in self.grpc_ports.items())
+        command: list[object] = [self.harness.program("atelierd"), "start", "--node", node]
+        command += ["--peers", peers, "--data", self.directory / str(node)]
+        command += ["--http", f"127.0.0.1:{self.http_ports[node]}"]
+        command += ["--grpc", f"127.0.0.1:{self.grpc_ports[node]}"]
+        command += self.flags if node <= self.engines else ["--no-engine"]
+
+        # Compiled kernels outlive the cluster, so that only the first one waits for them.
+        cache = self.harness.scratch / f"cache-{node}"
+        caches = {"XDG_CACHE_HOME": str(cache), "CUDA_CACHE_PATH": str(cache / "driver")}
+        with self.harness.open_log(f"node-{node}") as log:
+            self.processes[node] = self.harness.start(command, log, {**caches, **self.variables})
+        self.logs[node] = Path(log.name)
+
+    def kill(self, node: int) -> None:
+        """Kills a node and its engines with SIGKILL."""
+        engines = self.engine_pids(node)
+        kill(self.processes.pop(node))
+        # An engine that is loading or compiling holds its memory until it notices.
+        for pid in engines:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+
+    def engine_pids(self, node: int) -> list[int]:
+        lists = Path(f"/proc/{self.processes[node].pid}/task").glob("*/children")
+        return [int(pid) for children in lists for pid in children.read_text().split()]
+
+    def wait_until(self, holds: Callable[[], object]) -> None:
+        while not holds():
+            for node, process in self.processes.items():
+                if process.poll() is not None:
+                    raise RuntimeError(f"node {node} ended\n{self.logs[node].read_text()}")
+            time.sleep(0.01)
+
+    def wait_for_engines(self, each: int = 1) -> None:
+        """Waits until the nodes have so many engines, and the cluster gives jobs to all of them."""
+
+        def is_ready() -> bool:
+            logs = [self.logs[node].read_text() for node in range(1, self.engines + 1)]
+            if any(log.count("engine ready") < each for log in logs):
+                return False
+            with suppress(OSError):
+                return len(self.classes()) == self.engines
+            return False
+
+        self.wait_until(is_ready)
+
+    def classes(self) -> list[str]:
+        """Returns the determinism class of each node that takes jobs."""
+        members = self.json("GET", "/api/v1/cluster")["members"]
+        return [it["engine"] for it in members if it["alive"] and it["slots"] and it["engine"]]
+
+    def request(self, method: str, path: str, body: Json | bytes | None = None) -> bytes:
+        connection = http.client.HTTPConnection("127.0.0.1", self.http_ports[self.gateway])
+        with closing(connection):
+            if isinstance(body, dict):
+                connection.request(method, path, json.dumps(body), {"Content-Type": JSON})
+            else:
+                connection.request(method, path, body)
+            response = connection.getresponse()
+            content = response.read()
+        if response.status >= 300:
+            raise OSError(f"{method} {path} got {response.status}: {content.decode()}")
+        return content
+
+    def json(self, method: str, path: str, body: Json | bytes | None = None) -> Json:
+        return json.loads(self.request(method, path, body))
+
+    def cli(self, *words: object) -> None:
+        endpoint = f"http://127.0.0.1:{self.grpc_ports[self.gateway]}"
+        self.harness.run(
+            [self.harness.program("atelier"), *words, "--endpoints", endpoint]
+        ).checked()
+
+    def submit(self, size: Size, **fields: object) -> Json:
+        """Submits a job, with a new prompt unless `fields` has one."""
+        usual = {"prompt": new_prompt(), "seed": SEED, "width": size[0], "height": size[1]}
+        return self.json("POST", "/api/v1/jobs", {**usual, **fields})
+
+    def generate(self, size: Size, **fields: object) -> Generated:
+        begun = time.perf_counter()
+        return self.download(self.submit(size, wait=True, **fields), begun)
+
+    def follow(self, job: Json) -> Iterator[Json]:
+        """Yields the data of a job's events, until it has ended."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.http_ports[self.gateway])
+        with closing(connection):
+            connection.request("GET", f"/api/v1/jobs/{job['id']}/events")
+            for line in connection.getresponse():
+                if line.startswith(b"data:"):
+                    yield json.loads(line.removeprefix(b"data:"))
+
+    def download(self, job: Json, begun: float) -> Generated:
+        if job["phase"] != "succeeded":
+            raise RuntimeError(f"a job is {job['phase']}: {job['error']}\n{json.dumps(job)}")
+        png = self.request("GET", job["images"][0]["url"])
+        return Generated(job, png, time.perf_counter() - begun)
+
+
+@contextmanager
+def running(
+    harness: Harness,
+    *flags: object,
+    nodes: int = 3,
+    engines: int = 1,
+    model: Path | None = None,
+    devices: str = "cuda:0",
+    variables: dict[str, str] | None = None,
+) -> Iterator[Cluster]:
+    """Starts a cluster. Beside the emulator, which is too slow for jobs, its engines use the CPU."""
+    backend = ["cpu"] if harness.is_emulated else ["cuda", "--device", devices]
+    flags = ("--model", model or harness.model(), "--backend", *backend, *flags)
+    cluster = Cluster(harness, nodes, engines, flags, variables or {})
+    try:
+        for node in range(1, nodes + 1):
+            cluster.start(node)
+        yield cluster
+    finally:
+        for node in list(cluster.processes):
+            cluster.kill(node)
+        shutil.rmtree(cluster.directory, ignore_errors=True)
+
+
+def new_prompt() -> str:
+    return f"a cat on a blue background, number {next(PROMPTS)}"
+
+
+def free_ports(count: int) -> list[int]:
+    with ExitStack() as stack:
+        listeners = [
+            stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)
+        ]
+        return [listener.getsockname()[1] for listener in listeners]

@@ -1,0 +1,150 @@
+"""Runs the report from a kit in a temporary folder, with the toy and nodes on the CPU.
+
+ATELIER_PROGRAMS names the folder of the built programs.
+"""
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+from pathlib import Path
+
+SOURCE = Path(__file__).resolve().parents[1]
+TOY = SOURCE.parents[2] / "diffusion/toy/model"
+TIMEOUT_S = 900
+
+sys.path.insert(0, str(SOURCE))
+from kernel_profile import Record, summarise
+
+
+class ReportTest(unittest.TestCase):
+    def setUp(self):
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory(suffix=" a kit")))
+        self.kit = self.folder / "gpu-kit"
+        shutil.copytree(SOURCE, self.kit / "report")
+        shutil.copy(SOURCE / "gpu-report", self.kit)
+        shutil.copytree(TOY, self.kit / "toy/model")
+        (self.kit / "VERSION").write_text("test\n")
+        (self.kit / "bin").mkdir()
+        for name in ("atelier", "atelierd", "checkpoint"):
+            (self.kit / "bin" / name).symlink_to(Path(os.environ["ATELIER_PROGRAMS"], name))
+
+    def start(self, *words):
+        process = subprocess.Popen(
+            [self.kit / "gpu-report", *words],
+            cwd=self.folder,
+            env={"PATH": "/usr/bin:/bin", "PYTHON": sys.executable},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+        self.addCleanup(process.terminate)
+        return process
+
+    def finish(self, process):
+        output = process.communicate(timeout=TIMEOUT_S)[0]
+        report = self.folder / "gpu-results/report.md"
+        return process.returncode, output + (report.read_text() if report.exists() else "")
+
+    def script(self, name, text):
+        (self.kit / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
+        (self.kit / "bin" / name).chmod(0o755)
+
+    def hanging_parity(self):
+        """Returns the file that gets the process id of a child of the hanging program."""
+        self.script(
+            "parity", "sleep 1000 & echo the last words; echo $! >../x; mv ../x ../pid; wait"
+        )
+        return self.folder / "pid"
+
+    def assert_ends(self, pid_file):
+        status = Path(f"/proc/{pid_file.read_text().strip()}/cmdline")
+        # A process that has ended, also one that nobody has waited for, has no command line.
+        wait_until(
+            lambda: subprocess.run(["cat", status], capture_output=True, check=False).stdout == b""
+        )
+
+    def test_the_main_job_survives_its_worker_and_every_kind_of_request_is_timed(self):
+        flags = ["--emulated", "--edge", "128", "--load-seconds", "1", "--time-scale", "2"]
+        status, text = self.finish(self.start(*flags, "main", "requests", "engine-kill"))
+
+        self.assertEqual(status, 0, text)
+        self.assertIn("3 passed, 0 failed, 0 not run", text)
+        self.assertRegex(text, r"checkpoint_steps=1` \| [\d.]+ \| \d, \d \| [1-9]\d* \| yes")
+        for request in (
+            "64×64",
+            "96×144",
+            "Inpainting",
+            "A LoRA",
+            "A lite ControlNet",
+            "Upscaling",
+        ):
+            self.assertRegex(text, rf"\| {request}[^|]* \| [\d.]+ \| [\d.]+ \|")
+        self.assertEqual(sorted(os.listdir(self.folder / "gpu-results")), ["logs", "report.md"])
+
+    def test_a_hang_loses_only_its_part(self):
+        pid_file = self.hanging_parity()
+        status, text = self.finish(
+            self.start("--emulated", "--time-scale", "0.05", "parity", "eager")
+        )
+
+        self.assertEqual(status, 1, text)
+        self.assertRegex(text, r"\| parity \| \*\*failed\*\* \| \d+ \| It did not end within 15 s")
+        self.assertIn("the last words", text)
+        self.assertIn("| eager | not run |", text)
+        self.assert_ends(pid_file)
+
+    def test_a_stopped_report_keeps_its_results_and_leaves_no_process(self):
+        pid_file = self.hanging_parity()
+        process = self.start("--emulated", "eager", "parity")
+        wait_until(pid_file.exists)
+        process.send_signal(signal.SIGTERM)
+        status, text = self.finish(process)
+
+        self.assertNotEqual(status, 0)
+        self.assertIn("| eager | not run |", text)
+        self.assertIn("| parity | unfinished |", text)
+        self.assert_ends(pid_file)
+
+    def test_a_failed_kernel_test_runs_again_alone_with_its_source_kept(self):
+        self.script(
+            "card-tests",
+            '[ "$1" != --exact ] || echo "source of $2" >"$CUBECL_DEBUG_LOG"\n'
+            'printf "test good ... ok\\ntest a::bad ... FAILED\\n"; exit 101',
+        )
+        status, text = self.finish(self.start("--emulated", "kernels"))
+
+        self.assertEqual(status, 1, text)
+        self.assertIn("2 tests passed and 2 failed", text)
+        sources = (self.folder / "gpu-results/logs/kernels").glob("kernels-a-bad-*")
+        self.assertEqual([it.read_text() for it in sources], ["source of a::bad\n"] * 2)
+
+    def test_bad_arguments_are_refused_with_their_cause(self):
+        cases = {
+            "no part mian": ["mian"],
+            "--edge is 100": ["--edge=100"],
+            "not exist": ["--model=x"],
+        }
+        for cause, words in cases.items():
+            status, text = self.finish(self.start("--emulated", *words))
+            self.assertEqual(status, 2, text)
+            self.assertIn(cause, text)
+
+    def test_the_idle_share_counts_overlapping_kernels_once(self):
+        ms = 10**6
+        times = [(0, 50, "product"), (10, 20, "copy"), (60, 100, "norm")]
+        result = summarise([Record(start * ms, end * ms, name) for start, end, name in times], 2)
+
+        self.assertIn("0.050 s in 2 launches, and the GPU is idle for 10.0 %", result.summary)
+        self.assertIn("| 25.00 | 50.0 % |", result.details)
+
+
+def wait_until(holds):
+    deadline = time.monotonic() + TIMEOUT_S
+    while not holds():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
