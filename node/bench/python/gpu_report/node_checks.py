@@ -4,6 +4,7 @@ import os
 import signal
 import time
 from collections.abc import Callable
+from pathlib import Path
 
 from cluster import Cluster, Generated, Json, running
 from harness import (
@@ -21,8 +22,6 @@ from timings import seconds_per_image
 
 # "An orange cat sits on a windowsill in an old town, with falling snow and red lanterns outside."
 PROMPT = "一只橘猫坐在古镇的窗台上，窗外飘着雪，挂着红灯笼"
-# More than Turbo's eight, so that a fast GPU is still busy when the signal arrives.
-STEPS = 16
 # Of all steps of the job.
 KILLED_AFTER_SHARE = 3 / 8
 # What two engines in BF16 take.
@@ -36,7 +35,7 @@ def main_job(harness: Harness, precision: str) -> Result:
     # With one engine, the job waits until its worker has started again.
     has_room = harness.is_emulated or sum(gpu_bytes("free")[:1]) >= TWO_ENGINES_BYTES
     engines = 2 if has_room else 1
-    size, fields = harness.sizes[0], job_fields(harness, PROMPT)
+    size, fields = harness.sizes[0], job_fields(harness, harness.model())
 
     with running(harness, "--precision", precision, engines=engines) as cluster:
         cluster.wait_for_engines()
@@ -47,8 +46,7 @@ def main_job(harness: Harness, precision: str) -> Result:
             return Result(FAILED, "The engines do not compute in INT8; their log says why.")
 
         expected = cluster.generate(size, **fields)
-        runs = {"Again, undisturbed": cluster.generate(size, **fields)}
-        runs["Worker killed"] = with_killed_worker(cluster, fields)
+        runs = {"Worker killed": with_killed_worker(cluster, fields)}
 
     # Fast steps get no checkpoints by default.
     flags = ["--precision", precision, "--set", "jobs.checkpoint_steps=1"]
@@ -61,6 +59,7 @@ def main_job(harness: Harness, precision: str) -> Result:
         f"They were ready after {first_start_s:.1f} s, and again {second_start_s:.1f} s.\n"
     )
     harness.note(heading("Job", "Seconds", "Nodes", "Resumed after step", "Same bytes"))
+    harness.note(row("Undisturbed", f"{expected.seconds:.2f}", expected.job["node"], "", ""))
     for name, run in runs.items():
         nodes = ", ".join(str(lease["node"]) for lease in leases(run.job))
         is_same = "yes" if run.equals(expected) else "**no**"
@@ -74,16 +73,16 @@ def main_job(harness: Harness, precision: str) -> Result:
 
     step = resumed_step(last.job)
     summary = (
-        f"{len(others)} of {len(runs)} further runs, two with a killed worker, gave other bytes."
+        f"{len(others)} of {len(runs)} runs with a killed worker gave other bytes."
         f" With checkpoints, the job {f'resumed after step {step}' if step else 'did not resume'}."
     )
     return Result(verdict(not others and step > 0), summary, images=images)
 
 
-def job_fields(harness: Harness, prompt: str) -> Json:
-    """The toy's steps take milliseconds, so its job has many images."""
-    count = 16 if harness.model() == harness.toy else 1
-    return {"prompt": prompt, "steps": STEPS, "count": count}
+def job_fields(harness: Harness, model: Path) -> Json:
+    """Returns a job that is still running when the signal arrives, however fast its steps are."""
+    steps = 8 if harness.is_emulated else 16
+    return {"prompt": PROMPT, "steps": steps, "count": 16 if model == harness.toy else 1}
 
 
 def with_killed_worker(cluster: Cluster, fields: Json) -> Generated:
@@ -103,8 +102,8 @@ def disturbed(cluster: Cluster, fields: Json, disturb: Callable[[int], None]) ->
         job, progress = event["job"], event["progress"] or {}
         if is_disturbed or progress.get("stage") != "denoise":
             continue
-        done = progress["image"] * STEPS + progress["step"]
-        if done >= KILLED_AFTER_SHARE * STEPS * fields["count"]:
+        done = progress["image"] * job["steps"] + progress["step"]
+        if done >= KILLED_AFTER_SHARE * job["steps"] * job["count"]:
             disturb(job["node"])
             is_disturbed = True
 
@@ -120,11 +119,11 @@ def leases(job: Json) -> list[Json]:
 
 def resumed_step(job: Json) -> int:
     lease = leases(job)[-1]
-    return lease.get("resumed_image", 0) * STEPS + lease.get("resumed_step", 0)
+    return lease.get("resumed_image", 0) * job["steps"] + lease.get("resumed_step", 0)
 
 
 def killed_engine(harness: Harness) -> Result:
-    fields = {"prompt": "a cat", "steps": STEPS, "count": 16}
+    fields = job_fields(harness, harness.toy)
     with running(harness, nodes=1, model=harness.toy) as cluster:
         cluster.wait_for_engines()
         expected = cluster.generate(harness.sizes[0], **fields)

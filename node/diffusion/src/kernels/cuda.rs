@@ -60,9 +60,6 @@ const THREADS: usize = WARPS * LANES;
 /// The block of most of our kernels: `UNIT_POS_X` is the lane and `UNIT_POS_Y` the warp.
 const BLOCK: CubeDim = CubeDim::new_2d(LANES as u32, WARPS as u32);
 
-/// Bytes of a weight that are sent at a time: CubeCL copies them on the host first.
-const PIECE_BYTES: usize = 16 << 20;
-
 /// Bytes of the widest vector that a kernel loads; a view begins at a multiple.
 const VIEW_ALIGNMENT: usize = 32;
 
@@ -78,10 +75,7 @@ impl Kernels for Cuda {
     type Matrix = Matrix;
 
     fn upload(data: TensorData, device: &Self::Device) -> Tensor<Self, 1> {
-        match data.bytes.len() <= PIECE_BYTES {
-            true => sent(data, device),
-            false => upload_bytes(&data.bytes, data.dtype, device),
-        }
+        sent(data, device)
     }
 
     fn matrix(weight: Tensor<Self, 2>) -> Self::Matrix {
@@ -278,33 +272,18 @@ fn view<const D: usize>(x: &Raw, first: usize, dims: [usize; D]) -> Tensor<Cuda,
     tensor(Raw::new_contiguous(x.client.clone(), x.device.clone(), dims.into(), handle, x.dtype))
 }
 
-/// Uploads bytes piece by piece as values of `dtype`; the last value is padded with zeros.
-fn upload_bytes(bytes: &[u8], dtype: DType, device: &CudaDevice) -> Tensor<Cuda, 1> {
-    let size = dtype.size();
-    let send = |bytes: &[u8]| {
-        let count = bytes.len().div_ceil(size);
-        let mut padded = Vec::with_capacity(count * size);
-        padded.extend_from_slice(bytes);
-        padded.resize(count * size, 0);
-        sent(TensorData::from_bytes_vec(padded, [count], dtype), device)
-    };
-    if bytes.len() <= PIECE_BYTES {
-        return send(bytes);
-    }
-    let mut whole = Tensor::empty([bytes.len().div_ceil(size)], (device, dtype));
-    for (first, bytes) in (0..).step_by(PIECE_BYTES / size).zip(bytes.chunks(PIECE_BYTES)) {
-        let piece = send(bytes);
-        whole = whole.slice_assign(first..first + piece.dims()[0], piece);
-    }
-    whole
+/// Uploads values of any type, as [`upload_bytes`].
+fn sent(data: TensorData, device: &CudaDevice) -> Tensor<Cuda, 1> {
+    upload_bytes(&data.bytes, data.dtype, device)
 }
 
-fn sent(data: TensorData, device: &CudaDevice) -> Tensor<Cuda, 1> {
-    let values = raw(plain::upload(data, device));
-    // CubeCL keeps what it has sent until the second flush, and by itself flushes only after kernels.
-    for _ in 0..2 {
-        values.client.flush().expect("the card takes what the plan has room for");
-    }
+/// Uploads bytes into a tensor of `dtype`, whose last value they need not fill.
+///
+/// The driver copies straight from `bytes`. CubeCL's uploads first copy them twice on the host.
+fn upload_bytes(bytes: &[u8], dtype: DType, device: &CudaDevice) -> Tensor<Cuda, 1> {
+    let values =
+        raw(Tensor::<Cuda, 1>::empty([bytes.len().div_ceil(dtype.size())], (device, dtype)));
+    libraries::copy_to_gpu(bytes, &values);
     tensor(values)
 }
 

@@ -112,7 +112,7 @@ fn the_libraries_are_used_unless_they_are_named() {
 }
 
 #[test]
-fn a_weight_of_several_pieces_arrives_whole() {
+fn a_large_weight_arrives_whole() {
     let count = (4 << 20) + 1000;
     let data = TensorData::new((0..count).map(|i| i as f32).collect(), [count]);
     assert!(Cuda::<f32>::upload(data.clone(), device()).into_data() == data);
