@@ -4,6 +4,7 @@ import http.client
 import itertools
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -16,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness import Harness, Size, kill
+from harness import KILL_TIMEOUT_S, Harness, Size, kill
 
 Json = dict[str, Any]
 
@@ -79,14 +80,21 @@ class Cluster:
         """Kills a node and its engines with SIGKILL."""
         engines = self.engine_pids(node)
         kill(self.processes.pop(node))
-        # An engine that is loading or compiling holds its memory until it notices.
+        # An engine has a process group of its own, and holds its memory until its threads end.
+        deadline = time.monotonic() + KILL_TIMEOUT_S
         for pid in engines:
-            with suppress(ProcessLookupError):
+            with suppress(OSError):
                 os.kill(pid, signal.SIGKILL)
+                while len(os.listdir(f"/proc/{pid}/task")) > 1 and time.monotonic() < deadline:
+                    time.sleep(0.01)
 
     def engine_pids(self, node: int) -> list[int]:
-        lists = Path(f"/proc/{self.processes[node].pid}/task").glob("*/children")
-        return [int(pid) for children in lists for pid in children.read_text().split()]
+        parent, children = f"\nPPid:\t{self.processes[node].pid}\n", []
+        for pid in filter(str.isdigit, os.listdir("/proc")):
+            with suppress(OSError):
+                if parent in Path("/proc", pid, "status").read_text(errors="replace"):
+                    children.append(int(pid))
+        return children
 
     def wait_until(self, holds: Callable[[], object]) -> None:
         while not holds():
@@ -100,6 +108,9 @@ class Cluster:
 
         def is_ready() -> bool:
             logs = [self.logs[node].read_text() for node in range(1, self.engines + 1)]
+            # A node would try again and again.
+            if failure := re.search("(engine did not start|engine is unfit).*", "".join(logs)):
+                raise RuntimeError(failure[0])
             if any(log.count("engine ready") < each for log in logs):
                 return False
             with suppress(OSError):

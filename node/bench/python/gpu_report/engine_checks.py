@@ -1,5 +1,6 @@
 """The parts that need only the engine."""
 
+import math
 import re
 from contextlib import ExitStack
 from pathlib import Path
@@ -50,26 +51,28 @@ def kernels(harness: Harness) -> Result:
         if tests.status != 0:
             harness.note(f"Libraries left out: {without or 'none'}.\n\n{block(tests.output)}\n")
         for name in names[:RERUNS_MAX]:
-            rerun_alone(harness, name, without)
+            debug(harness, name, [*harness.on_gpu("card-tests"), "--exact", name], without)
+        # A fault on the GPU ends the process, and with it the output of all running tests.
+        if tests.status < 0:
+            failed += 1
+            debug(harness, "all", commands[without], without)
 
     summary = f"{passed} tests passed and {failed} failed, with and without cuBLAS and cuDNN."
     return Result(verdict(passed > 0 and all(tests.status == 0 for tests in runs)), summary)
 
 
-def rerun_alone(harness: Harness, test: str, without: str) -> None:
-    """Runs a failed test again so that a fault shows at its kernel, and keeps the kernels' source."""
-    source = harness.logs / f"kernels-{test.replace('::', '-')}-without-{without}.log"
+def debug(harness: Harness, name: str, tests: list[object], without: str) -> None:
+    """Runs tests again so that a fault shows at its test and kernel, and keeps the kernels' source."""
+    source = harness.logs / f"kernels-{name.replace('::', '-')}-without-{without}.log"
     debugging = {
+        "ATELIER_CUDA_WITHOUT": without,
         "CUDA_LAUNCH_BLOCKING": "1",
         "CUBECL_DEBUG_LOG": str(source),
-        "RUST_BACKTRACE": "1",
-    }
-    uncached = {
-        "ATELIER_CUDA_WITHOUT": without,
+        # Only a kernel that is compiled is logged.
         "XDG_CACHE_HOME": str(harness.scratch / source.name),
     }
-    alone = harness.run([*harness.on_gpu("card-tests"), "--exact", test], debugging | uncached)
-    harness.note(f"`{test}` alone; its kernels are in `{source.name}`.\n\n{block(alone.output)}\n")
+    again = harness.run([*tests, "--test-threads=1", "--nocapture"], debugging)
+    harness.note(f"`{name}` again; the kernels are in `{source.name}`.\n\n{block(again.output)}\n")
 
 
 def parity(harness: Harness) -> Result:
@@ -144,13 +147,17 @@ def whole_model(harness: Harness) -> Result:
 
     toy = harness.run(draw(harness, harness.toy, harness.scratch / "toy.png", 128, *flags), cache)
     added = generated.resident_bytes_max - toy.checked().resident_bytes_max
-    limit = LOADING_BYTES_MAX + planned_bytes(generated, r"text encoder +([\d.]+) GB +host")
+    streamed = planned_bytes(generated, r"text encoder +([\d.]+) GB +host")
+    limit = LOADING_BYTES_MAX + streamed
     harness.note(
         f"- The model takes {added / 1e9:.2f} GB more host memory than the toy;"
         f" the limit is {limit / 1e9:.2f} GB.\n"
     )
 
-    checks = {"the sanity check": is_sane, "the peak": taken <= planned, "loading": added < limit}
+    # Streamed layers fill what the plan leaves. Far less than planned is a wrong measurement,
+    # unless nvidia-smi reports no memory at all, as for an integrated GPU.
+    is_as_planned = not any(used) or planned / 2 < taken <= (math.inf if streamed else planned)
+    checks = {"the sanity check": is_sane, "the peak": is_as_planned, "loading": added < limit}
     wrong = [name for name, holds in checks.items() if not holds]
     summary = f"Wrong: {', '.join(wrong)}." if wrong else "Sanity, the GPU's peak and host memory."
     images = {"The test image after the VAE": decoded} if decoded.exists() else {}

@@ -35,7 +35,7 @@ def profile(harness: Harness, precision: str) -> Result:
 
     trace = harness.scratch / f"trace-{precision}.tsv"
     variables = {
-        "LD_PRELOAD": str(cupti),
+        "CUPTI_LIBRARY": str(cupti),
         "CUDA_INJECTION64_PATH": str(harness.program("trace.so")),
         "KERNEL_TRACE": str(trace),
     }

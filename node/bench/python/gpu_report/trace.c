@@ -1,16 +1,20 @@
 // Appends a line to the file $KERNEL_TRACE for each kernel, copy and fill on the GPU: its start and
 // its end in Unix nanoseconds, and its name. NVIDIA's driver loads this library if
-// CUDA_INJECTION64_PATH names it; CUPTI's own must be in LD_PRELOAD.
+// CUDA_INJECTION64_PATH names it. $CUPTI_LIBRARY names CUPTI's, whose place and release vary.
 //
 // Source: NVIDIA, CUPTI, "CUPTI Activity API".
 
 #include <cupti_activity.h>
+#include <dlfcn.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 enum { BUFFER_BYTES = 64 << 10, FLUSH_PERIOD_MS = 200 };
 
+#define CUPTI(function) ((__typeof__(function) *)dlsym(cupti, #function))
+
+static void *cupti;
 static FILE *trace;
 
 static void write_line(uint64_t start, uint64_t end, const char *name) {
@@ -44,17 +48,21 @@ static void CUPTIAPI on_request(uint8_t **buffer, size_t *bytes, size_t *records
 static void CUPTIAPI on_complete(CUcontext context, uint32_t stream, uint8_t *buffer, size_t bytes,
                                  size_t used) {
     CUpti_Activity *record = NULL;
-    while (cuptiActivityGetNextRecord(buffer, used, &record) == CUPTI_SUCCESS) write_record(record);
+    __auto_type next_record = CUPTI(cuptiActivityGetNextRecord);
+    while (next_record(buffer, used, &record) == CUPTI_SUCCESS) write_record(record);
     fflush(trace);
     free(buffer);
 }
 
 int InitializeInjection(void) {
     trace = fopen(getenv("KERNEL_TRACE"), "a");
-    return trace != NULL
-        && cuptiActivityRegisterCallbacks(on_request, on_complete) == CUPTI_SUCCESS
-        && cuptiActivityEnable(CUPTI_ACTIVITY_KIND_CONCURRENT_KERNEL) == CUPTI_SUCCESS
-        && cuptiActivityEnable(CUPTI_ACTIVITY_KIND_MEMCPY) == CUPTI_SUCCESS
-        && cuptiActivityEnable(CUPTI_ACTIVITY_KIND_MEMSET) == CUPTI_SUCCESS
-        && cuptiActivityFlushPeriod(FLUSH_PERIOD_MS) == CUPTI_SUCCESS;
+    cupti = dlopen(getenv("CUPTI_LIBRARY"), RTLD_NOW);
+    if (cupti == NULL) fprintf(stderr, "%s\n", dlerror());
+
+    return trace != NULL && cupti != NULL
+        && CUPTI(cuptiActivityRegisterCallbacks)(on_request, on_complete) == CUPTI_SUCCESS
+        && CUPTI(cuptiActivityEnable)(CUPTI_ACTIVITY_KIND_CONCURRENT_KERNEL) == CUPTI_SUCCESS
+        && CUPTI(cuptiActivityEnable)(CUPTI_ACTIVITY_KIND_MEMCPY) == CUPTI_SUCCESS
+        && CUPTI(cuptiActivityEnable)(CUPTI_ACTIVITY_KIND_MEMSET) == CUPTI_SUCCESS
+        && CUPTI(cuptiActivityFlushPeriod)(FLUSH_PERIOD_MS) == CUPTI_SUCCESS;
 }

@@ -123,6 +123,25 @@ class ReportTest(unittest.TestCase):
         sources = (self.folder / "gpu-results/logs/kernels").glob("kernels-a-bad-*")
         self.assertEqual([it.read_text() for it in sources], ["source of a::bad\n"] * 2)
 
+    def test_kernel_tests_that_abort_run_again_one_after_another(self):
+        self.script(
+            "card-tests",
+            'case "$*" in *--test-threads=1*--nocapture*) echo "test guilty ... illegal address";; esac\n'
+            "kill -KILL $$",
+        )
+        status, text = self.finish(self.start("--emulated", "kernels"))
+
+        self.assertEqual(status, 1, text)
+        self.assertIn("test guilty ... illegal address", text)
+
+    def test_an_engine_that_cannot_start_ends_its_part_with_the_cause(self):
+        (self.kit / "toy/model/vae/diffusion_pytorch_model.safetensors").unlink()
+        status, text = self.finish(self.start("--emulated", "--time-scale", "0.5", "main"))
+
+        self.assertEqual(status, 1, text)
+        self.assertRegex(text, r"It stopped: (engine did not start|engine is unfit|node \d ended)")
+        self.assertIn("vae", text)
+
     def test_bad_arguments_are_refused_with_their_cause(self):
         cases = {
             "no part mian": ["mian"],
