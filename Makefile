@@ -169,7 +169,7 @@ card: tools ## Test the CUDA engine's kernels, parity, memory and cuDNN plans; u
 gpu-kit: tools $(PAGE) ## Build target/gpu-kit.tar.xz, which runs the GPU checklist on a machine without Rust or a network.
 	@node/scripts/gpu-kit pack
 
-gpu-report: tools $(PAGE) ## Run the GPU kit in place, and write target/gpu-results/report.md: make gpu-report MODEL=DIR PARTS=compare
+gpu-report: tools $(PAGE) ## Run the GPU kit in place, with the results in target/gpu-results/: make gpu-report MODEL=DIR PARTS=compare
 	@node/scripts/card report $(PARTS) $(if $(filter file,$(origin MODEL)),,--model "$$MODEL")
 
 ##@ Fault tests

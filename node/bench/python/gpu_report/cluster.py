@@ -5,13 +5,14 @@ import itertools
 import json
 import os
 import re
+import select
 import shutil
 import signal
 import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -96,12 +97,10 @@ class Cluster:
                     children.append(int(pid))
         return children
 
-    def wait_until(self, holds: Callable[[], object]) -> None:
-        while not holds():
-            for node, process in self.processes.items():
-                if process.poll() is not None:
-                    raise RuntimeError(f"node {node} ended\n{self.logs[node].read_text()}")
-            time.sleep(0.01)
+    def check_nodes(self) -> None:
+        for node, process in list(self.processes.items()):
+            if process.poll() is not None:
+                raise RuntimeError(f"node {node} ended with status {process.returncode}")
 
     def wait_for_engines(self, each: int = 1) -> None:
         """Waits until the nodes have so many engines, and the cluster gives jobs to all of them."""
@@ -117,7 +116,9 @@ class Cluster:
                 return len(self.classes()) == self.engines
             return False
 
-        self.wait_until(is_ready)
+        while not is_ready():
+            self.check_nodes()
+            time.sleep(0.01)
 
     def classes(self) -> list[str]:
         """Returns the determinism class of each node that takes jobs."""
@@ -131,6 +132,9 @@ class Cluster:
                 connection.request(method, path, json.dumps(body), {"Content-Type": JSON})
             else:
                 connection.request(method, path, body)
+            # A job whose only worker has died would wait for ever.
+            while not select.select([connection.sock], [], [], 1)[0]:
+                self.check_nodes()
             response = connection.getresponse()
             content = response.read()
         if response.status >= 300:

@@ -14,6 +14,7 @@ from typing import IO, Any
 
 PASSED, FAILED, NOT_RUN = "passed", "failed", "not run"
 BLOCK_LINES_MAX = 60
+BLOCK_COLUMNS_MAX = 500
 # A process that is stuck in the driver may outlive SIGKILL, and must not hold up the report.
 KILL_TIMEOUT_S = 10
 
@@ -174,7 +175,8 @@ def verdict(holds: bool) -> str:
 
 def block(text: str) -> str:
     """Formats the end of a program's output as a code block."""
-    return "\n".join(["````", *text.strip().splitlines()[-BLOCK_LINES_MAX:], "````"])
+    lines = [line[:BLOCK_COLUMNS_MAX] for line in text.strip().splitlines()[-BLOCK_LINES_MAX:]]
+    return "\n".join(["````", *lines, "````"])
 
 
 def row(*cells: object) -> str:
@@ -193,7 +195,10 @@ def named(size: Size) -> str:
 def query_gpus(fields: Iterable[str]) -> list[str]:
     """Returns a line of nvidia-smi for each GPU."""
     query = ["nvidia-smi", f"--query-gpu={','.join(fields)}", "--format=csv,noheader,nounits"]
-    return subprocess.check_output(query, text=True, timeout=60).splitlines()
+    answer = subprocess.run(query, capture_output=True, text=True, timeout=60, check=False)
+    if answer.returncode != 0:
+        raise OSError(f"nvidia-smi failed: {(answer.stdout + answer.stderr).strip()}")
+    return answer.stdout.splitlines()
 
 
 def gpu_bytes(kind: str) -> list[int]:

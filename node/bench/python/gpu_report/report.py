@@ -74,35 +74,67 @@ SELECTIONS = {
 DISK_BYTES = 42 * 10**9
 
 
+# The result of each part that has ended, and its seconds.
+Results = dict[str, tuple[Result, float]]
+
+
 class TimeLimit(BaseException):
     """Ends a part. It is no `Exception`, so that only `attempt` catches it."""
 
 
+class Interruption(BaseException):
+    """Ends the report, which unwinds so that no node outlives it. It holds the signal's number."""
+
+
 def main() -> None:
     arguments = parse_arguments()
-    for stop in (signal.SIGTERM, signal.SIGHUP):
-        # Unwinds as Ctrl-C does, so that no node outlives the report.
-        signal.signal(stop, signal.default_int_handler)
+    for stop in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(stop, interrupt)
 
-    output, results = arguments.output, dict[str, tuple[Result, float]]()
-    shutil.rmtree(output / "logs", ignore_errors=True)
-    (output / "logs/setup").mkdir(parents=True)
-    with prepared(arguments) as harness:
-        header = describe(harness, arguments.model)
-        for name in arguments.parts:
-            (output / "report.md").write_text(markdown(header, results, arguments.parts, output))
-            print(f"{name}:", flush=True)
-            begun = time.monotonic()
-            fresh = output / "logs" / name
-            result = attempt(harness, PARTS[name], fresh, arguments.time_scale)
-            results[name] = (result, time.monotonic() - begun)
-            print(
-                f"  {result.verdict} after {results[name][1]:.0f} s. {result.summary}", flush=True
-            )
-        (output / "report.md").write_text(markdown(header, results, arguments.parts, output))
+    try:
+        output = new_folder(arguments.output)
+        with prepared(arguments, output) as harness:
+            results = run_parts(harness, arguments, output)
+    except Interruption as interruption:
+        print(f"interrupted; the results so far are in {arguments.output}", file=sys.stderr)
+        sys.exit(128 + interruption.args[0])
+    except OSError as error:
+        sys.exit(f"error: {error}")
 
     print(f"{tally(results)}\nwrote {output / 'report.md'}")
     sys.exit(any(result.verdict == FAILED for result, _ in results.values()))
+
+
+def interrupt(number: int, _: object) -> None:
+    raise Interruption(number)
+
+
+def new_folder(parent: Path) -> Path:
+    """Makes the folder of this run's results, so that no earlier ones are replaced."""
+    parent.mkdir(parents=True, exist_ok=True)
+    folder = Path(tempfile.mkdtemp(prefix=time.strftime("%Y%m%d-%H%M%S-"), dir=parent))
+    (folder / "logs/setup").mkdir(parents=True)
+    return folder
+
+
+def run_parts(harness: Harness, arguments: argparse.Namespace, output: Path) -> Results:
+    header, results = describe(harness, arguments.model), Results()
+
+    def write() -> None:
+        (output / "report.md").write_text(markdown(header, results, arguments.parts, output))
+
+    write()
+    for name in arguments.parts:
+        print(f"{name}:", flush=True)
+        begun, result = time.monotonic(), Result(FAILED, "It was interrupted.")
+        try:
+            result = attempt(harness, PARTS[name], output / "logs" / name, arguments.time_scale)
+        finally:
+            details = "\n".join([*harness.notes, "", result.details]).strip()
+            results[name] = (replace(result, details=details), time.monotonic() - begun)
+            write()
+        print(f"  {result.verdict} after {results[name][1]:.0f} s. {result.summary}", flush=True)
+    return results
 
 
 def absolute(path: str) -> Path:
@@ -121,7 +153,12 @@ def parse_arguments() -> argparse.Namespace:
     option = parser.add_argument
     option("parts", nargs="*", metavar="PART", help="parts or selections [default: default]")
     option("--model", type=absolute, help="a model's directory [default: a generated one of 33 GB]")
-    option("--output", type=absolute, default="gpu-results", help="[default: %(default)s]")
+    option(
+        "--output",
+        type=absolute,
+        default="gpu-results",
+        help="gets a new folder for each run [default: %(default)s]",
+    )
     option("--scratch", type=absolute, help="the folder for temporary files [default: --output]")
     option("--edge", type=int, default=1024, help="of the usual image [default: %(default)s]")
     option("--load-seconds", type=float, default=30, help="of four clients [default: %(default)s]")
@@ -138,17 +175,21 @@ def parse_arguments() -> argparse.Namespace:
         parser.error(f"there is no part {name}; see --help")
     if arguments.edge < 64 or arguments.edge % 32:
         parser.error(f"--edge is {arguments.edge}, expected a multiple of 32 from 64 on")
-    if not arguments.time_scale > 0:
-        parser.error("--time-scale must be more than 0")
+    for name in ("time_scale", "load_seconds"):
+        if not 0 < getattr(arguments, name) <= 10_000:
+            parser.error(f"--{name.replace('_', '-')} must be more than 0, and at most 10000")
     if arguments.model and not arguments.model.exists():
         parser.error(f"{arguments.model} does not exist")
     if not arguments.emulated and not shutil.which("nvidia-smi"):
-        parser.error("there is no nvidia-smi; install NVIDIA's driver, or use --gpus all in Docker")
+        parser.error(
+            "there is no nvidia-smi; install NVIDIA's driver, or use --gpus all in Docker."
+            " Without a GPU, run `make gpu-report` in a checkout"
+        )
     return arguments
 
 
 @contextmanager
-def prepared(arguments: argparse.Namespace) -> Iterator[Harness]:
+def prepared(arguments: argparse.Namespace, output: Path) -> Iterator[Harness]:
     """Makes the scratch folder, and starts to generate the model while the first parts run."""
     with ExitStack() as stack:
         parent = arguments.scratch or arguments.output
@@ -164,7 +205,7 @@ def prepared(arguments: argparse.Namespace) -> Iterator[Harness]:
             load_s=arguments.load_seconds,
             model=lambda: model,
             is_generated=given is None,
-            logs=arguments.output / "logs/setup",
+            logs=output / "logs/setup",
         )
         if given or not any(PARTS[name].needs_model for name in arguments.parts):
             yield harness
@@ -209,7 +250,7 @@ def attempt(harness: Harness, part: Part, logs: Path, time_scale: float) -> Resu
     except Exception as error:  # noqa: BLE001 - whatever stops a part belongs in the report
         summary = "It stopped: " + str(error).partition("\n")[0]
         result = Result(FAILED, summary, f"{block(traceback.format_exc())}\n\n{last_lines(logs)}")
-    return replace(result, details="\n".join([*harness.notes, "", result.details]).strip())
+    return result
 
 
 def last_lines(logs: Path) -> str:
@@ -223,8 +264,8 @@ def describe(harness: Harness, model: Path | None) -> str:
     lines = [f"{datetime.date.today()}, Atelier {version}, {len(os.sched_getaffinity(0))} cores."]
     if harness.is_emulated:
         lines.append(
-            "**There is no GPU here.** Kernels ran on the emulator and nodes on the CPU, with"
-            f" `{model or 'the toy'}`. No time says anything of a GPU."
+            "**There is no GPU here.** Kernels run on the emulator and nodes on the CPU, with"
+            f" {f'`{model}`' if model else 'the toy'}. No time says anything of a GPU."
         )
         return "\n".join(lines)
 
@@ -235,21 +276,19 @@ def describe(harness: Harness, model: Path | None) -> str:
     return "\n".join([*lines, "", block("\n".join([columns, *gpus, "", *search]))])
 
 
-def tally(results: dict[str, tuple[Result, float]]) -> str:
+def tally(results: Results) -> str:
     verdicts = [result.verdict for result, _ in results.values()]
     counts = ", ".join(f"{verdicts.count(it)} {it}" for it in (PASSED, FAILED, NOT_RUN))
     return f"{counts}, in {sum(seconds for _, seconds in results.values()):.0f} s."
 
 
-def markdown(
-    header: str, results: dict[str, tuple[Result, float]], parts: list[str], output: Path
-) -> str:
+def markdown(header: str, results: Results, parts: list[str], output: Path) -> str:
     lines = ["# GPU report", "", header, "", tally(results), ""]
     lines.append(heading("Part", "Verdict", "Seconds", "Result"))
     for name, (result, seconds) in results.items():
         verdict = f"**{FAILED}**" if result.verdict == FAILED else result.verdict
         lines.append(row(name, verdict, f"{seconds:.0f}", result.summary))
-    lines += [row(name, "unfinished", "", "") for name in parts if name not in results]
+    lines += [row(name, "no result yet", "", "") for name in parts if name not in results]
 
     for name, (result, _) in results.items():
         if result.details or result.images:

@@ -37,7 +37,7 @@ class ReportTest(unittest.TestCase):
         process = subprocess.Popen(
             [self.kit / "gpu-report", *words],
             cwd=self.folder,
-            env={"PATH": "/usr/bin:/bin", "PYTHON": sys.executable},
+            env={"PATH": f"{self.kit}/bin:/usr/bin:/bin", "PYTHON": sys.executable},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
@@ -47,8 +47,8 @@ class ReportTest(unittest.TestCase):
 
     def finish(self, process):
         output = process.communicate(timeout=TIMEOUT_S)[0]
-        report = self.folder / "gpu-results/report.md"
-        return process.returncode, output + (report.read_text() if report.exists() else "")
+        reports = self.folder.glob("gpu-results/*/report.md")
+        return process.returncode, output + "".join(report.read_text() for report in reports)
 
     def script(self, name, text):
         (self.kit / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
@@ -84,7 +84,7 @@ class ReportTest(unittest.TestCase):
             "Upscaling",
         ):
             self.assertRegex(text, rf"\| {request}[^|]* \| [\d.]+ \| [\d.]+ \|")
-        self.assertEqual(sorted(os.listdir(self.folder / "gpu-results")), ["logs", "report.md"])
+        self.assertEqual(len(os.listdir(self.folder / "gpu-results")), 1, "no scratch is left")
 
     def test_a_hang_loses_only_its_part(self):
         pid_file = self.hanging_parity()
@@ -100,14 +100,16 @@ class ReportTest(unittest.TestCase):
 
     def test_a_stopped_report_keeps_its_results_and_leaves_no_process(self):
         pid_file = self.hanging_parity()
-        process = self.start("--emulated", "eager", "parity")
+        process = self.start("--emulated", "eager", "parity", "compiled")
         wait_until(pid_file.exists)
         process.send_signal(signal.SIGTERM)
         status, text = self.finish(process)
 
-        self.assertNotEqual(status, 0)
+        self.assertEqual(status, 143, text)
+        self.assertNotIn("Traceback", text)
         self.assertIn("| eager | not run |", text)
-        self.assertIn("| parity | unfinished |", text)
+        self.assertRegex(text, r"\| parity \|.*It was interrupted")
+        self.assertIn("| compiled | no result yet |", text)
         self.assert_ends(pid_file)
 
     def test_a_failed_kernel_test_runs_again_alone_with_its_source_kept(self):
@@ -120,7 +122,7 @@ class ReportTest(unittest.TestCase):
 
         self.assertEqual(status, 1, text)
         self.assertIn("2 tests passed and 2 failed", text)
-        sources = (self.folder / "gpu-results/logs/kernels").glob("kernels-a-bad-*")
+        sources = self.folder.glob("gpu-results/*/logs/kernels/kernels-a-bad-*")
         self.assertEqual([it.read_text() for it in sources], ["source of a::bad\n"] * 2)
 
     def test_kernel_tests_that_abort_run_again_one_after_another(self):
@@ -142,11 +144,43 @@ class ReportTest(unittest.TestCase):
         self.assertRegex(text, r"It stopped: (engine did not start|engine is unfit|node \d ended)")
         self.assertIn("vae", text)
 
+    def test_a_node_that_dies_ends_its_part(self):
+        atelierd = (self.kit / "bin/atelierd").readlink()
+        (self.kit / "bin/atelierd").unlink()
+        self.script("atelierd", f'echo $$ >../node-$3; exec "{atelierd}" "$@"')
+        process = self.start("--emulated", "--edge", "64", "--load-seconds", "400", "plain")
+        self.assertTrue(any("The first image" in line for line in process.stdout))
+        os.kill(int((self.folder / "node-1").read_text()), signal.SIGKILL)
+        status, text = self.finish(process)
+
+        self.assertEqual(status, 1, text)
+        self.assertIn("It stopped: node 1 ended with status -9", text)
+
+    def test_a_run_replaces_no_file(self):
+        own = self.folder / "gpu-results/logs/own.log"
+        own.parent.mkdir(parents=True)
+        own.write_text("mine")
+        for part in ("eager", "compiled"):
+            status, text = self.finish(self.start("--emulated", part))
+
+        self.assertEqual((status, own.read_text()), (0, "mine"))
+        self.assertIn("| eager | not run |", text)
+        self.assertIn("| compiled | not run |", text)
+
+    def test_a_broken_driver_and_a_bad_folder_get_one_line(self):
+        self.script("nvidia-smi", "echo it cannot reach the driver; exit 9")
+        cases = {"cannot reach the driver": [], "VERSION": ["--output", self.kit / "VERSION"]}
+        for cause, words in cases.items():
+            status, text = self.finish(self.start(*words, "kernels"))
+            self.assertEqual(status, 1)
+            self.assertRegex(text, rf"\Aerror: .*{cause}.*\n\Z")
+
     def test_bad_arguments_are_refused_with_their_cause(self):
         cases = {
             "no part mian": ["mian"],
             "--edge is 100": ["--edge=100"],
             "not exist": ["--model=x"],
+            "--time-scale must": ["--time-scale=inf"],
         }
         for cause, words in cases.items():
             status, text = self.finish(self.start("--emulated", *words))
