@@ -113,10 +113,13 @@ fn nothing_is_left_to_do_and_no_test_is_skipped() {
 }
 
 #[test]
-fn only_fuzz_targets_include_modules_by_path() {
+fn only_fuzz_targets_and_the_gpu_kit_include_modules_by_path() {
     let attribute = ["#[pa", "th"].concat();
     for (name, text) in sources() {
-        let is_allowed = name.starts_with("simulation/fuzz/") || !text.contains(&attribute);
+        // The kit joins whole programs, which must stay out of the library that a node links.
+        let is_kit = name == "node/diffusion/examples/gpu_kit.rs";
+        let is_allowed =
+            is_kit || name.starts_with("simulation/fuzz/") || !text.contains(&attribute);
         assert!(is_allowed, "{name} has {attribute}]; share the module through a crate");
     }
 }
