@@ -98,7 +98,8 @@ pub(crate) fn main() -> anyhow::Result<()> {
     };
     let mut watch = Watch { progress: &mut |_| {}, bytes: None };
     let source = ModelSource::of_directory(&arguments.model)?;
-    let mut model = AnyPipeline::load_in(&settings, arguments.precision, &source, &mut watch)?;
+    let mut model =
+        AnyPipeline::load_without_digests(&settings, arguments.precision, &source, &mut watch)?;
     let lora = arguments.lora.as_deref().map(|path| Lora::read(path, arguments.lora_strength));
     let lora = lora.transpose()?;
     model.adapt(lora.as_slice())?;

@@ -89,7 +89,12 @@ extern "C" fn cublasGemmEx(
         let values = c.indices().map(|[row, column]| {
             let sum: f32 = (0..k as usize).map(|i| a([row, i]) * b([i, column])).sum();
             // With a beta of zero, `c` need not hold numbers.
-            if *beta == 0.0 { sum } else { sum + beta * before([row, column]) }
+            if *beta == 0.0 {
+                return sum;
+            }
+            // An H200 was seen to round the product before it adds, which the manual leaves open.
+            let product = if c_type == R_16BF { half::bf16::from_f32(sum).to_f32() } else { sum };
+            product + beta * before([row, column])
         });
         values.collect()
     };

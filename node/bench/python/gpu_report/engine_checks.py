@@ -198,7 +198,8 @@ def plan(harness: Harness) -> Result:
         return Result(NOT_RUN, "The full-size model does not fit.")
 
     where = "an emulated 16 GB GPU" if harness.is_emulated else "this GPU"
-    summary = f"The memory of each stage in {' and '.join(measured)} on {where}, beside the plan."
+    outcome = "Each stage keeps to its plan" if holds else "A stage fails or exceeds its plan"
+    summary = f"{outcome}, in {' and '.join(measured)} on {where}."
     return Result(verdict(holds), summary)
 
 

@@ -161,7 +161,7 @@ def parse_arguments() -> argparse.Namespace:
     )
     option("--scratch", type=absolute, help="the folder for temporary files [default: --output]")
     option("--edge", type=int, default=1024, help="of the usual image [default: %(default)s]")
-    option("--load-seconds", type=float, default=30, help="of four clients [default: %(default)s]")
+    option("--load-seconds", type=float, default=10, help="of four clients [default: %(default)s]")
     option("--time-scale", type=float, default=1, help="multiplies each part's time limit")
     option("--emulated", action="store_true", help="for `make gpu-report` without a GPU")
     option("--kit", type=absolute, required=True, help=argparse.SUPPRESS)

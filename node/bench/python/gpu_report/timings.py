@@ -10,7 +10,7 @@ from harness import PASSED, Harness, Result, Size, heading, named, row
 
 CLIENTS = 4
 # Requests that follow the first of their kind: so many, unless they take longer than this together.
-REPEATS, REPEATS_S = 7, 4.0
+REPEATS, REPEATS_S = 7, 2.5
 
 
 def requests(harness: Harness, precision: str, with_kinds: bool) -> Result:

@@ -101,8 +101,9 @@ impl<'a> VaeWork<'a> {
         let convolutions = self.levels(route).map(|level| {
             let rows = route.striping.rows(level.width).min(level.height);
             let strip = ((rows + 2) * level.width * level.widest) as u64;
-            // A GPU's pool has gaps where narrow strips replace wide ones.
-            let gaps = if is_gpu { level.values() / 6 } else { 0 };
+            // A GPU's pool has gaps where narrow strips replace wide ones; more, if there are many.
+            let of_many = (level.values() / 4).saturating_sub(strip);
+            let gaps = if is_gpu { of_many.max(level.values() / 6) } else { 0 };
             let waiting = if is_offloaded { 0 } else { level.values() + gaps };
             let scratch = convolution_scratch_bytes(level.widest, rows, self.threads);
             (waiting + strips * strip) * self.precision.bytes() + if is_gpu { 0 } else { scratch }
@@ -203,6 +204,15 @@ mod tests {
                 assert!(!route.is_tiled, "{precision:?}, {size:?}, {threads} threads");
                 assert!(work.device_bytes(route) <= device_bytes);
             }
+        }
+    }
+
+    #[test]
+    fn a_decode_is_planned_with_more_than_an_h200_takes() {
+        let config = published();
+        for (edge, measured) in [(512, 480_000_000), (1024, 870_000_000), (2048, 2_950_000_000)] {
+            let work = VaeWork::new(&config, Precision::Bf16, [edge; 2]);
+            assert!(work.device_bytes(Route::usual(Precision::Bf16, false)) > measured, "{edge}");
         }
     }
 

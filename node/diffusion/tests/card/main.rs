@@ -144,17 +144,6 @@ fn a_projection_is_added_to_its_own_columns_of_its_own_tensor() {
     assert_near(shared, y, 0.0);
 }
 
-/// Added to the negative of the rounded product, a product that was never stored leaves the error of that rounding.
-#[test]
-fn only_cublas_adds_a_projection_without_storing_it() {
-    let (x, weight) = (random(1, [5, 16]), random(2, [24, 16]));
-    let product = x.clone().matmul(weight.clone().transpose());
-    let (y, matrix) = (exact(-product.clone()), Cuda::matrix(sent(&weight)));
-    let has_cublas = Card::first().expect("a GPU").kind.contains("cublas");
-    let expected = if has_cublas { product + y.clone() } else { y.zeros_like() };
-    assert_near(Cuda::add_projection(sent(&y), 0, sent(&x), &matrix), expected, 2.0);
-}
-
 #[test]
 fn a_convolution_is_rounded_once() {
     use ConvKind::{Down, Point, Same, Up};

@@ -175,8 +175,9 @@ fn direct_kernel(
     let (pixel, channel) = (thread() / bias.len(), thread() % bias.len());
     let item = pixel / (to.rows * to.columns);
 
+    let taps = edge * edge;
     let mut sum = bias[channel];
-    for tap in 0..edge * edge {
+    for tap in 0..taps {
         // In the padded image.
         let row = pixel / to.columns % to.rows * stride + tap / edge;
         let column = pixel % to.columns * stride + tap % edge;
@@ -184,7 +185,7 @@ fn direct_kernel(
         if is_past_start && row < from.rows + padding && column < from.columns + padding {
             let first =
                 ((item * from.rows + row - padding) * from.columns + column - padding) * c_in;
-            let filter = (channel * edge * edge + tap) * c_in;
+            let filter = (channel * taps + tap) * c_in;
             for i in 0..c_in {
                 sum += x[first + i] * weight[filter + i];
             }
