@@ -5,7 +5,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pixels
-from cluster import Cluster, Json, new_prompt, running
+from cluster import Cluster, Generated, Json, new_prompt, running
 from harness import PASSED, Harness, Result, Size, heading, named, row
 
 CLIENTS = 4
@@ -69,18 +69,20 @@ def measure(
 ) -> float:
     """Adds the row of a kind of request, and returns its median."""
 
-    def generate() -> tuple[float, float]:
+    def generate() -> Generated:
         prompt = fields.get("prompt", "") + new_prompt()
-        generated = cluster.generate(size, **{**fields, "prompt": prompt})
-        return generated.seconds, generated.job["engine_ms"] / 1000
+        return cluster.generate(size, **{**fields, "prompt": prompt})
 
-    first_s = first_s or generate()[0]
-    times = [generate()]
-    while len(times) < REPEATS and sum(whole for whole, _ in times) < REPEATS_S:
-        times.append(generate())
+    first_s = first_s or generate().seconds
+    runs = [generate()]
+    while len(runs) < REPEATS and sum(run.seconds for run in runs) < REPEATS_S:
+        runs.append(generate())
 
-    whole, in_engine = (statistics.median(column) for column in zip(*times, strict=True))
-    cluster.harness.note(row(name, f"{first_s:.3f}", f"{whole:.3f}", f"{in_engine:.3f}"))
+    whole = statistics.median(run.seconds for run in runs)
+    # Not every finished job has the engine's time.
+    engine_ms = [run.job["engine_ms"] for run in runs if "engine_ms" in run.job]
+    in_engine = f"{statistics.median(engine_ms) / 1000:.3f}" if engine_ms else ""
+    cluster.harness.note(row(name, f"{first_s:.3f}", f"{whole:.3f}", in_engine))
     return whole
 
 
