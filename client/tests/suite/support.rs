@@ -193,8 +193,12 @@ impl Peer {
 
     /// Dies at once: all its connections are closed.
     pub(crate) fn kill(&mut self) {
-        if let Some(runtime) = self.runtime.take() {
+        let Some(runtime) = self.runtime.take() else { return };
+        // Until its threads have ended it may still answer. Only async code cannot wait for that.
+        if tokio::runtime::Handle::try_current().is_ok() {
             runtime.shutdown_background();
+        } else {
+            runtime.shutdown_timeout(std::time::Duration::from_secs(5));
         }
     }
 }
