@@ -113,12 +113,17 @@ class Cluster:
             if any(log.count("engine ready") < each for log in logs):
                 return False
             with suppress(OSError):
-                return len(self.classes()) == self.engines
+                return self.has_every_feature() and len(self.classes()) == self.engines
             return False
 
         while not is_ready():
             self.check_nodes()
             time.sleep(0.01)
+
+    def has_every_feature(self) -> bool:
+        """A new cluster takes jobs before it has raised its level, but does not record their leases."""
+        cluster = self.json("GET", "/api/v1/cluster")
+        return cluster["features"] >= max(member["features"] for member in cluster["members"])
 
     def classes(self) -> list[str]:
         """Returns the determinism class of each node that takes jobs."""
