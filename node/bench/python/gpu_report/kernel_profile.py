@@ -33,7 +33,7 @@ def profile(harness: Harness, precision: str) -> Result:
     if cupti is None:
         return Result(NOT_RUN, "It needs CUPTI, which PyTorch brings: `pip install torch`.")
 
-    trace = harness.scratch / f"trace-{precision}.tsv"
+    trace = harness.logs / "trace.tsv"
     variables = {
         "CUPTI_LIBRARY": str(cupti),
         "CUDA_INJECTION64_PATH": str(harness.program("trace.so")),

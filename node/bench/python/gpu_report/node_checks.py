@@ -81,8 +81,10 @@ def main_job(harness: Harness, precision: str) -> Result:
 
 def job_fields(harness: Harness, model: Path) -> Json:
     """Returns a job that is still running when the signal arrives, however fast its steps are."""
-    steps = 8 if harness.is_emulated else 16
-    return {"prompt": PROMPT, "steps": steps, "count": 16 if model == harness.toy else 1}
+    is_toy = model == harness.toy
+    # A step of a full-size model takes a CPU up to a minute.
+    steps = (8 if is_toy else 4) if harness.is_emulated else 16
+    return {"prompt": PROMPT, "steps": steps, "count": 16 if is_toy else 1}
 
 
 def with_killed_worker(cluster: Cluster, fields: Json) -> Generated:
