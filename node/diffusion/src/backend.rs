@@ -473,7 +473,7 @@ impl AnyPipeline {
     ) -> Result<Self, LoadError> {
         let suffix = setup.formats.class_suffix();
         let model = Pipeline::<B>::load_planned(source, device, setup, digests, watch)?;
-        let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-8");
+        let build = concat!(env!("CARGO_PKG_VERSION"), "+burn-0.21.0+kernels-9");
         let probe = fingerprint::<B>(device, model.precision.dtype());
         Ok(Self {
             planner: Planner::start(&model, source)?,

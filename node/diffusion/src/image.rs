@@ -32,13 +32,7 @@ impl Image {
     pub fn from_planes(planes: &[f32], width: u32, height: u32) -> Self {
         let pixels = width as usize * height as usize;
         assert_eq!(planes.len(), 3 * pixels, "three planes of width times height");
-        // Half to even, as numpy rounds.
-        // The sum with 2²³ has the whole number in its low bits: `round_ties_even` would be a call for each value.
-        let level = |v: f32| (v * 255.0 + 8_388_608.0).to_bits() as u8;
-        let (red, green, blue) = (&planes[..pixels], &planes[pixels..], &planes[2 * pixels..]);
-        let colours = red.iter().zip(green).zip(blue).map(|((r, g), b)| [*r, *g, *b].map(level));
-        let rgb = colours.collect::<Vec<_>>().into_flattened();
-        Self { width, height, rgb }
+        Self { width, height, rgb: interleaved(planes) }
     }
 
     /// The picture's channel planes in -1..1, as the autoencoder takes them.
@@ -92,6 +86,17 @@ impl Image {
         };
         Ok(Self { width: frame.width, height: frame.height, rgb })
     }
+}
+
+/// Returns the pixels of three planes in 0..1.
+pub(crate) fn interleaved(planes: &[f32]) -> Vec<u8> {
+    let pixels = planes.len() / 3;
+    // Half to even, as numpy rounds.
+    // The sum with 2²³ has the whole number in its low bits: `round_ties_even` would be a call for each value.
+    let level = |v: f32| (v * 255.0 + 8_388_608.0).to_bits() as u8;
+    let (red, green, blue) = (&planes[..pixels], &planes[pixels..], &planes[2 * pixels..]);
+    let colours = red.iter().zip(green).zip(blue).map(|((r, g), b)| [*r, *g, *b].map(level));
+    colours.collect::<Vec<_>>().into_flattened()
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ pub(crate) mod cuda;
 pub mod flex;
 pub(crate) mod fused;
 pub(crate) mod pages;
+pub(crate) mod pixels;
 pub mod plain;
 pub(crate) mod window;
 
@@ -19,8 +20,10 @@ use burn_tensor::backend::Backend;
 use burn_tensor::{Tensor, TensorData};
 
 use self::fused::Fused;
+use self::pixels::Flaw;
 use self::window::{Norm, Window};
 use crate::planner::AttentionCompiler;
+use crate::tap::values;
 use crate::weights::PackedMatrix;
 
 /// Cosines and sines of the rotary angles of each token.
@@ -100,6 +103,9 @@ impl ConvKind {
         }
     }
 }
+
+/// Waits for values that are on their way to the host.
+pub type Reading = Box<dyn FnOnce() -> Vec<f32> + Send>;
 
 /// A burn backend with the computations of this crate.
 pub trait Kernels: Backend {
@@ -191,6 +197,17 @@ pub trait Kernels: Backend {
         kernels()
     }
 
+    /// Whether kernels only join a queue, so that the host can work while they run.
+    #[doc(hidden)]
+    const IS_QUEUED: bool = false;
+
+    /// Starts to copy values of f32 to the host. The copy waits for no later kernel.
+    #[doc(hidden)]
+    fn start_reading(x: Tensor<Self, 4>) -> Reading {
+        let values = values(x);
+        Box::new(move || values)
+    }
+
     /// Convolves pictures, and adds a bias.
     ///
     /// # Shapes
@@ -222,6 +239,29 @@ pub trait Kernels: Backend {
     #[doc(hidden)]
     fn row_moments(x: Tensor<Self, 4>, groups: usize) -> Tensor<Self, 2> {
         plain::row_moments(x, groups)
+    }
+
+    /// Joins the results of [`Self::row_moments`] for a whole image.
+    ///
+    /// # Shapes
+    /// - output: `[batch * 2 * channels]`, f32: each channel's mean, then its inverse deviation
+    #[doc(hidden)]
+    fn statistics(
+        moments: Tensor<Self, 2>,
+        channels: usize,
+        groups: usize,
+        eps: f64,
+    ) -> Tensor<Self, 1> {
+        plain::statistics(moments, channels, groups, eps)
+    }
+
+    /// Rounds a decoded image to the bytes of its pixels.
+    ///
+    /// # Shapes
+    /// - x: `[1, 3, height, width]`, f32, about -1..1
+    #[doc(hidden)]
+    fn pixels(x: Tensor<Self, 4>) -> Result<Vec<u8>, Flaw> {
+        pixels::of_planes(values(x))
     }
 
     /// Copies the rows of a window into one tensor, through its norm.
@@ -265,6 +305,14 @@ pub trait Kernels: Backend {
     ) -> Tensor<Self, 3> {
         let y = factor.into_iter().fold(Self::rms_norm(x, weight, eps), Tensor::mul);
         residual.into_iter().fold(y, Tensor::add)
+    }
+
+    /// Layer norm without weights over the last axis, in f32, cast back.
+    ///
+    /// # Shapes
+    /// - x, output: `[batch, tokens, dim]`
+    fn standardize(x: Tensor<Self, 3>, eps: f64) -> Tensor<Self, 3> {
+        plain::layer_norm(x, eps)
     }
 
     /// Normalises each head, then turns pairs of its channels by the angle of their token, in f32.

@@ -351,15 +351,3 @@ impl<B: Kernels> Conv2d<B> {
         B::convolution_of_windows(self.weight.clone(), self.bias.clone(), self.kind)
     }
 }
-
-/// Layer norm without weights over the last axis, in f32, cast back.
-///
-/// # Shapes
-/// - x, output: `[batch, tokens, dim]`
-pub fn layer_norm<B: Backend>(x: Tensor<B, 3>, eps: f64) -> Tensor<B, 3> {
-    let dtype = x.dtype();
-    let x = x.cast(DType::F32);
-    let centred = x.clone() - x.mean_dim(2);
-    let variance = centred.clone().square().mean_dim(2);
-    (centred / (variance + eps).sqrt()).cast(dtype)
-}

@@ -117,8 +117,7 @@ impl<B: Kernels> Pipeline<B> {
         let card = test_card(self.config.autoencoder.scale());
         let latents_max = self.config.autoencoder.latent_channels * CARD_EDGE * CARD_EDGE;
         let latents = self.encode(&card, &vec![0.0; latents_max]).expect("the card's own size");
-        let planes: Vec<f32> = card.to_planes().iter().map(|value| value / 2.0 + 0.5).collect();
-        self.learn(&latents, &planes, [CARD_EDGE; 2]);
+        self.learn(&latents, &card, [CARD_EDGE; 2]);
     }
 
     fn projection(&self) -> MutexGuard<'_, Projection> {
@@ -127,8 +126,8 @@ impl<B: Kernels> Pipeline<B> {
     }
 
     /// Lets previews learn from a finished picture, as [`Projection::learn`].
-    pub(crate) fn learn(&self, latents: &[f32], planes: &[f32], size: [usize; 2]) {
-        self.projection().learn(latents, planes, size);
+    pub(crate) fn learn(&self, latents: &[f32], image: &Image, size: [usize; 2]) {
+        self.projection().learn(latents, image, size);
     }
 
     /// Shows roughly what latents would be decoded to, without the autoencoder.

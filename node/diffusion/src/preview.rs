@@ -56,19 +56,19 @@ impl Projection {
     ///
     /// # Shapes
     /// - latents: `[channels, height, width]`
-    /// - planes: `[3, height · scale, width · scale]`, in 0..1
-    pub(crate) fn learn(&mut self, latents: &[f32], planes: &[f32], [height, width]: [usize; 2]) {
-        if first_not_finite(latents).or(first_not_finite(planes)).is_some() {
+    pub(crate) fn learn(&mut self, latents: &[f32], image: &Image, [height, width]: [usize; 2]) {
+        if first_not_finite(latents).is_some() {
             return;
         }
-        let pixels = height * width;
-        let scale = (planes.len() / 3 / pixels).isqrt();
-        let planes = Planes { values: planes, width: width * scale };
+        let (pixels, scale) = (height * width, image.width as usize / width);
+        let colour =
+            |at: usize| image.rgb.as_chunks::<3>().0[at].map(|level| f32::from(level) / 255.0);
         let stride = pixels.div_ceil(ROWS_MAX);
         let weight = 1.0 / pixels.div_ceil(stride) as f64;
         for at in (0..pixels).step_by(stride) {
             let row = self.row(latents, at, pixels);
-            self.add(&row, planes.block_mean([at / width, at % width], [scale; 2]), weight);
+            let mean = block_mean(colour, width * scale, [at / width, at % width], [scale; 2]);
+            self.add(&row, mean, weight);
         }
         self.factors = self.solved();
     }
@@ -114,14 +114,13 @@ impl Projection {
     /// - latents: `[channels, height, width]`
     pub(crate) fn project(&self, latents: &[f32], [height, width]: [usize; 2]) -> Image {
         let pixels = height * width;
-        let colour = |colour: usize| self.plane(latents, colour, pixels);
-        let values: Vec<f32> = (0..3).flat_map(colour).collect();
-        let planes = Planes { values: &values, width };
+        let planes = [0, 1, 2].map(|colour| self.plane(latents, colour, pixels));
+        let colour = |at: usize| planes.each_ref().map(|plane| plane[at]);
         let edge = height.max(width).div_ceil(PREVIEW_EDGE_MAX);
         let block = [height, width].map(|length| edge.min(length));
         let [rows, columns] = [height / block[0], width / block[1]];
-        let colours =
-            (0..rows * columns).map(|at| planes.block_mean([at / columns, at % columns], block));
+        let colours = (0..rows * columns)
+            .map(|at| block_mean(colour, width, [at / columns, at % columns], block));
         let level = |value: f64| (value * 255.0).round_ties_even().clamp(0.0, 255.0) as u8;
         let rgb = colours.flat_map(|colour| colour.map(level)).collect();
         Image { width: columns as u32, height: rows as u32, rgb }
@@ -141,26 +140,17 @@ impl Projection {
     }
 }
 
-/// Three planes of colour: red, green, blue.
-struct Planes<'a> {
-    values: &'a [f32],
-    /// Of a row.
-    width: usize,
-}
-
-impl Planes<'_> {
-    /// The mean colour of one of the blocks of `height` x `width` pixels.
-    fn block_mean(&self, [row, column]: [usize; 2], [height, width]: [usize; 2]) -> [f64; 3] {
-        let plane = self.values.len() / 3;
-        [0, 1, 2].map(|colour| {
-            let line = |y: usize| {
-                let start = colour * plane + y * self.width + column * width;
-                &self.values[start..start + width]
-            };
-            let sum: f32 = (row * height..(row + 1) * height).flat_map(line).sum();
-            f64::from(sum) / (height * width) as f64
-        })
-    }
+/// The mean colour of one of the blocks of `height` x `width` pixels, in an image with rows of `pitch`.
+fn block_mean(
+    colour: impl Fn(usize) -> [f32; 3],
+    pitch: usize,
+    [row, column]: [usize; 2],
+    [height, width]: [usize; 2],
+) -> [f64; 3] {
+    let line = |y: usize| (0..width).map(move |x| y * pitch + column * width + x);
+    let colours = (row * height..(row + 1) * height).flat_map(line).map(colour);
+    let sums = colours.fold([0.0; 3], |sums, colour| [0, 1, 2].map(|i| sums[i] + colour[i]));
+    sums.map(|sum: f32| f64::from(sum) / (height * width) as f64)
 }
 
 /// A picture that shows an encoder colours of every kind, smooth and rough, side by side.
@@ -188,24 +178,22 @@ mod tests {
     use super::*;
 
     /// Latents of four channels whose colours follow from three of them.
-    fn made(height: usize, width: usize) -> (Vec<f32>, Vec<f32>) {
+    fn made(height: usize, width: usize) -> (Vec<f32>, Image) {
         let pixels = height * width;
         let latents = normal(5, 0, Purpose::Latents, 4 * pixels);
         let colour = |c: usize, at: usize| 0.5 + 0.1 * latents[c * pixels + at] - 0.02 * c as f32;
         let planes = (0..3).flat_map(|c| (0..pixels).map(move |at| (c, at)));
-        let planes = planes.map(|(c, at)| colour(c, at)).collect();
-        (latents, planes)
+        let planes: Vec<_> = planes.map(|(c, at)| colour(c, at).clamp(0.0, 1.0)).collect();
+        (latents, Image::from_planes(&planes, width as u32, height as u32))
     }
 
     #[test]
     fn a_linear_autoencoder_is_learnt_to_the_last_level() {
-        let (latents, planes) = made(12, 10);
+        let (latents, shown) = made(12, 10);
         let mut projection = Projection::new(4);
         assert_eq!(projection.project(&latents, [12, 10]).rgb[..3], [128; 3], "grey at first");
-        projection.learn(&latents, &planes, [12, 10]);
-        let clamped: Vec<f32> = planes.iter().map(|value| value.clamp(0.0, 1.0)).collect();
-        let (seen, shown) =
-            (projection.project(&latents, [12, 10]), Image::from_planes(&clamped, 10, 12));
+        projection.learn(&latents, &shown, [12, 10]);
+        let seen = projection.project(&latents, [12, 10]);
         assert_eq!((seen.width, seen.height), (10, 12));
         for (seen, shown) in seen.rgb.iter().zip(&shown.rgb) {
             assert!(seen.abs_diff(*shown) <= 1, "{seen} is not {shown}");
@@ -214,10 +202,11 @@ mod tests {
 
     #[test]
     fn broken_values_are_not_learnt() {
-        let (latents, mut planes) = made(4, 4);
-        planes[5] = f32::NAN;
+        let (latents, image) = made(4, 4);
+        let mut broken = latents.clone();
+        broken[5] = f32::NAN;
         let mut projection = Projection::new(4);
-        projection.learn(&latents, &planes, [4, 4]);
+        projection.learn(&broken, &image, [4, 4]);
         assert_eq!(projection.project(&latents, [4, 4]).rgb, [128; 48]);
     }
 

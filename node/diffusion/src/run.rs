@@ -15,12 +15,16 @@ use burn_tensor::backend::Backend;
 use crate::controlnet::Controlled;
 use crate::flow_match::Schedule;
 use crate::image::Image;
-use crate::kernels::{Kernels, first_not_finite};
+use crate::kernels::pixels::Flaw;
+use crate::kernels::{Kernels, Reading, first_not_finite};
 use crate::options::Sampler;
 use crate::pipeline::{Pipeline, Start};
 use crate::sampler::Sampling;
 use crate::tap::{Tap, values};
 use crate::transformer::{RefinedCaption, Sequence};
+
+/// The time of a step up to which the next one is started early.
+const AHEAD_STEP_MAX: Duration = Duration::from_millis(250);
 
 /// Why a run could not go on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,6 +55,15 @@ pub enum StepError {
         /// Steps of this run.
         steps: usize,
     },
+}
+
+impl From<Flaw> for StepError {
+    fn from(flaw: Flaw) -> Self {
+        match flaw {
+            Flaw::NotFinite => Self::NotFinite { what: "the decoded pixels".into() },
+            Flaw::Blank => Self::Blank,
+        }
+    }
 }
 
 /// What one step tells.
@@ -140,6 +153,10 @@ pub struct Run<'a, B: Kernels> {
     shape: [usize; 4],
     schedule: Schedule,
     known: Option<Known>,
+    /// The next step, if the device has it already: its latents there, and on their way to the host.
+    ahead: Option<(Tensor<B, 4>, Reading)>,
+    /// Whether a step has taken longer than [`AHEAD_STEP_MAX`], or copies layers from the host.
+    is_slow: bool,
     /// The first step that is run.
     first: usize,
     done: usize,
@@ -168,6 +185,8 @@ impl<'a, B: Kernels> Run<'a, B> {
             initial_sigma: start.schedule.sigmas()[0],
             schedule: start.schedule,
             known: start.known,
+            ahead: None,
+            is_slow: pipeline.streamed_layers.count > 0,
             first: start.first_step,
             done: start.first_step,
             sampling: Sampling::default(),
@@ -198,28 +217,46 @@ impl<B: Kernels> Run<'_, B> {
         self.done += 1;
         let elapsed = begun.elapsed();
         self.times.denoise += elapsed;
+        self.is_slow |= elapsed > AHEAD_STEP_MAX;
         let sigma = self.schedule.sigmas()[self.done];
         Ok(Some(StepReport { step: self.done, steps: self.schedule.steps(), sigma, elapsed }))
     }
 
     /// Returns the next latents, and the predicted clean latents `x - sigma · v`.
-    fn advance(&self) -> [Vec<f32>; 2] {
-        let latents = self.pipeline.tensor(self.latents.clone(), self.shape);
-        let velocity = self.velocity(&latents);
-        let (sigmas, step) = (self.schedule.sigmas(), self.done);
+    fn advance(&mut self) -> [Vec<f32>; 2] {
+        let step = self.done;
+        let uploaded = |run: &Self| run.pipeline.tensor(run.latents.clone(), run.shape);
         if self.sampling.sampler == Sampler::Euler {
-            // Euler steps on the device, as the reference does. Its two latents give the prediction
-            // without a second transfer.
-            let next = values(self.schedule.step(step, latents, velocity));
+            let started = self.ahead.take();
+            let (next, reading) = started.unwrap_or_else(|| self.start_euler(step, uploaded(self)));
+            self.ahead = self.runs_ahead().then(|| self.start_euler(step + 1, next));
+            // Its two latents give the prediction without a second transfer.
+            let (next, sigmas) = (reading(), self.schedule.sigmas());
             let ahead = sigmas[step + 1] / (sigmas[step] - sigmas[step + 1]);
             let pairs = next.iter().zip(&self.latents);
             let prediction = pairs.map(|(next, now)| next + ahead * (next - now)).collect();
             return [next, prediction];
         }
-        let pairs = self.latents.iter().zip(values(velocity));
+        let sigmas = self.schedule.sigmas();
+        let pairs = self.latents.iter().zip(values(self.velocity(&uploaded(self))));
         let prediction: Vec<f32> = pairs.map(|(x, v)| x - sigmas[step] * v).collect();
         let next = self.sampling.advance(sigmas, step, &self.latents, &prediction, self.history());
         [next, prediction]
+    }
+
+    /// Starts an Euler step, which is taken on the device, as the reference does.
+    fn start_euler(&self, step: usize, latents: Tensor<B, 4>) -> (Tensor<B, 4>, Reading) {
+        let velocity = self.velocity_at(step, &latents);
+        let next = self.schedule.step(step, latents, velocity);
+        (next.clone(), B::start_reading(next))
+    }
+
+    /// Whether the step after this one starts now, so that the device does not wait for the host between them.
+    ///
+    /// A run that is stopped wastes that step, and starting it may delay this one's report. So slow steps take turns.
+    fn runs_ahead(&self) -> bool {
+        let is_unchanged = self.known.is_none() && self.done + 1 < self.steps();
+        B::IS_QUEUED && is_unchanged && !self.is_slow
     }
 
     /// The last prediction, if the sampler needs it for the next step.
@@ -232,15 +269,19 @@ impl<B: Kernels> Run<'_, B> {
     /// # Shapes
     /// - latents, output: `[batch, channels, height / 8, width / 8]`
     pub fn velocity(&self, latents: &Tensor<B, 4>) -> Tensor<B, 4> {
-        let t = self.schedule.t_model(self.done);
+        self.velocity_at(self.done, latents)
+    }
+
+    fn velocity_at(&self, step: usize, latents: &Tensor<B, 4>) -> Tensor<B, 4> {
+        let t = self.schedule.t_model(step);
         // The reference goes without guidance after `truncation` of the time.
         let guided = self.guided.as_ref().filter(|g| g.guidance.scale > 0.0);
         let guided = guided.filter(|g| g.guidance.truncation > 1.0 || t <= g.guidance.truncation);
         let output = match guided {
-            None => self.forward(latents.clone(), t, &self.captions, &self.sequence),
+            None => self.forward(latents.clone(), step, &self.captions, &self.sequence),
             Some(guided) => {
                 let both = latents.clone().repeat_dim(0, 2);
-                let output = self.forward(both, t, &guided.captions, &guided.sequence);
+                let output = self.forward(both, step, &guided.captions, &guided.sequence);
                 guide(output, guided.guidance)
             }
         };
@@ -250,14 +291,14 @@ impl<B: Kernels> Run<'_, B> {
     fn forward(
         &self,
         latents: Tensor<B, 4>,
-        t: f32,
+        step: usize,
         captions: &[Arc<RefinedCaption<B>>],
         sequence: &Sequence<B>,
     ) -> Tensor<B, 4> {
         let captions: Vec<_> = captions.iter().map(AsRef::as_ref).collect();
-        let t = vec![t; captions.len()];
+        let t = vec![self.schedule.t_model(step); captions.len()];
         let transformer = &self.pipeline.transformer;
-        let (place, [_, _, height, width]) = ([self.done, self.steps()], self.shape);
+        let (place, [_, _, height, width]) = ([step, self.steps()], self.shape);
         let control = self.control.as_ref();
         let steering =
             control.and_then(|control| control.at(self.pipeline, place, [height, width]));
@@ -311,13 +352,14 @@ impl<B: Kernels> Run<'_, B> {
         let sigma = self.initial_sigma;
         let mix = |(clean, noise): (&f32, &f32)| sigma * noise + (1.0 - sigma) * clean;
         self.latents = clean.iter().zip(noise).map(mix).collect();
-        (self.prediction, self.done) = (None, 0);
+        (self.prediction, self.ahead, self.done) = (None, None, 0);
     }
 
     /// Skips to the end, with final latents that are only decoded.
     pub(crate) fn finish_with(&mut self, latents: Vec<f32>) {
         assert_eq!(latents.len(), self.latents.len());
         (self.latents, self.prediction, self.done) = (latents, None, self.steps());
+        self.ahead = None;
     }
 
     /// Goes on from a checkpoint that was taken after `step` steps.
@@ -338,7 +380,7 @@ impl<B: Kernels> Run<'_, B> {
         let history = latents.split_off(self.latents.len());
         self.latents = latents;
         self.prediction = (!history.is_empty()).then_some(history);
-        self.done = step;
+        (self.ahead, self.done) = (None, step);
         Ok(())
     }
 
@@ -364,11 +406,8 @@ impl<B: Kernels> Run<'_, B> {
         let [_, channels, height, width] = self.shape;
         let count = channels * height * width;
         let first = &self.latents[..count];
-        let planes = self.pipeline.decode(first.to_vec(), [1, channels, height, width])?;
-        self.pipeline.learn(first, &planes, [height, width]);
-        let scale = self.pipeline.config.autoencoder.scale();
-        let (width, height) = ((width * scale) as u32, (height * scale) as u32);
-        let mut image = Image::from_planes(&planes, width, height);
+        let mut image = self.pipeline.decode_image(first, [height, width])?;
+        self.pipeline.learn(first, &image, [height, width]);
         if let Some(known) = &self.known {
             known.restore(&mut image);
         }

@@ -30,7 +30,7 @@ use burn_tensor::{DType, Tensor, TensorData};
 use self::rope::RopeEmbedder;
 use crate::config::TransformerConfig;
 use crate::kernels::{Kernels, Mask, Pairs, Rope};
-use crate::layers::{Linear, Parameter, RmsNorm, layer_norm};
+use crate::layers::{Linear, Parameter, RmsNorm};
 use crate::tap::Tap;
 use crate::weights::{Weights, WeightsError};
 
@@ -695,6 +695,6 @@ impl<B: Kernels> FinalLayer<B> {
     fn forward(&self, x: Tensor<B, 3>, c: Tensor<B, 2>) -> Tensor<B, 3> {
         let scale: Tensor<B, 3> =
             self.adaln_modulation_1.forward(B::silu(c)).add_scalar(1.0).unsqueeze_dim(1);
-        self.linear.forward(layer_norm(x, FINAL_NORM_EPS) * scale)
+        self.linear.forward(B::standardize(x, FINAL_NORM_EPS) * scale)
     }
 }

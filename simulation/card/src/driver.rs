@@ -31,8 +31,6 @@ const THREADS_MAX: usize = 1024;
 const GRID_MAX: [usize; 3] = [i32::MAX as usize, 65_535, 65_535];
 /// Of the cards that have least.
 const SHARED_BYTES_MAX: usize = 99 * 1024;
-/// Memory that is really had. Filled by a model of full size; from then on the card computes nothing, and reads are NaN.
-const HELD_BYTES_MAX: usize = 512 << 20;
 
 /// Where a call writes its answer.
 pub(crate) type Out<'a, T> = &'a mut MaybeUninit<T>;
@@ -54,7 +52,7 @@ struct Card {
     streams: usize,
     /// That of the first launch.
     stream: Option<usize>,
-    /// Since more than [`HELD_BYTES_MAX`] were taken.
+    /// Since more than [`held_bytes_max`] were taken.
     only_counts: bool,
 }
 
@@ -99,6 +97,12 @@ pub(crate) fn record(variable: &str, line: &dyn Display) {
 
 fn total_bytes() -> usize {
     (setting("CARD_GIB", 24.0) * f64::from(1 << 30)) as usize
+}
+
+/// Memory that is really had: enough for the checks at startup, which are larger on a large GPU. A model of full size fills
+/// it; from then on the card computes nothing, and reads are NaN.
+fn held_bytes_max() -> usize {
+    (total_bytes() / 56).max(512 << 20)
 }
 
 /// Bytes that the pool may grow to.
@@ -211,7 +215,7 @@ extern "C" fn cuMemAllocAsync(out: Out<u64>, bytes: usize) -> u32 {
     // Each allocation has an address range of its own, so that an access beyond its end is caught.
     let address = ((GLOBAL + card.memory.global.len()) as u64) << OFFSET_BITS;
     card.offsets.insert(address, offset);
-    card.only_counts |= card.held_bytes + bytes > HELD_BYTES_MAX;
+    card.only_counts |= card.held_bytes + bytes > held_bytes_max();
     let held = if card.only_counts { 0 } else { bytes };
     card.held_bytes += held;
     card.memory.global.push(vec![UNWRITTEN; held]);

@@ -20,8 +20,8 @@
 //! A library call of more than 2²⁹ multiply-adds computes only positions 0, n/2 and n-1 of its n, and writes NaN to the
 //! others. A position is a query token of attention, an output pixel of a convolution, or a row of the engine's product.
 //!
-//! Once more than 512 MiB are allocated, as for a full-size model, launches are validated but not run, and memory is only
-//! counted.
+//! Once more than 512 MiB and a 56th of its memory are allocated, as for a full-size model, launches are validated but not
+//! run, and memory is only counted.
 //!
 //! | variable | meaning | default |
 //! |---|---|---|

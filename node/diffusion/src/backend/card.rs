@@ -28,6 +28,7 @@ use crate::kernels::Kernels;
 use crate::kernels::cache::KernelCache;
 use crate::kernels::cuda::{CACHE, check_int8, libraries};
 use crate::plan::RUNTIME_BYTES;
+use crate::plan::vae::choose_strips;
 use crate::tap::values;
 
 /// The first compute capability with tensor cores for BF16.
@@ -107,8 +108,9 @@ impl Card {
         static CHECKED: OnceLock<Result<(), String>> = OnceLock::new();
         let check = || check_int8(&self.device, self.free_bytes().unwrap_or(u64::MAX));
         let checked = CHECKED.get_or_init(|| {
-            let checked = <Cuda>::pass(|| catch_unwind(AssertUnwindSafe(check)));
-            <Cuda>::memory_cleanup(&self.device);
+            // Not within the pass that keeps its kernels, where a panic would end the process.
+            let checked = catch_unwind(AssertUnwindSafe(check));
+            <Cuda>::pass(|| <Cuda>::memory_cleanup(&self.device));
             checked.unwrap_or_else(|_| Err("see the message above".into()))
         });
         checked.clone()
@@ -152,6 +154,7 @@ impl Card {
             Ok::<_, String>((available.unwrap_or(free as u64).min(total as u64), total as u64))
         };
         let (free_before, total) = memory()?;
+        let kind = kind + choose_strips(total);
         let kind = kind + &libraries::open(&device, free_before)?;
         end_where_cubecl_panics(&device)?;
         // The memory of the libraries' checks must not count as that of other programs.

@@ -26,6 +26,9 @@ mod group_norm;
 mod int8;
 pub(crate) mod libraries;
 mod matrix;
+mod pixels;
+mod reading;
+mod reductions;
 mod rows;
 mod streamed;
 mod widen;
@@ -38,7 +41,6 @@ use burn_cubecl::ops::numeric::empty_device_contiguous_dtype;
 use burn_cubecl::tensor::CubeTensor;
 use burn_cuda::{Cuda, CudaDevice};
 use burn_tensor::{DType, Shape, Tensor, TensorData, TensorPrimitive};
-use cubecl::Runtime;
 use cubecl::cuda::CudaRuntime;
 use cubecl::prelude::{ArrayArg, CubeCount, CubeDim};
 
@@ -47,8 +49,9 @@ use self::matrix::{Matrix, Operand};
 use self::streamed::Streamed;
 use super::cache::KernelCache;
 use super::fused::Fused;
+use super::pixels::Flaw;
 use super::window::Window;
-use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then, pitch, plain};
+use super::{ConvKind, Kernels, Mask, Pairs, Reading, Rope, Then, pitch, plain};
 use crate::planner::AttentionCompiler;
 use crate::weights::PackedMatrix;
 
@@ -75,7 +78,9 @@ impl Kernels for Cuda {
     type Matrix = Matrix;
 
     fn upload(data: TensorData, device: &Self::Device) -> Tensor<Self, 1> {
-        sent(data, device)
+        let values = raw(Tensor::<Cuda, 1>::empty([data.num_elements()], (device, data.dtype)));
+        libraries::start_copy_to_gpu(data.bytes, &values);
+        tensor(values)
     }
 
     fn matrix(weight: Tensor<Self, 2>) -> Self::Matrix {
@@ -145,13 +150,23 @@ impl Kernels for Cuda {
         tensor(y)
     }
 
-    // A pass may have compiled kernels. CubeCL's own thread seals them, since it is the one that writes them.
+    // On CubeCL's own thread no launch waits in a channel, and no library's call for an answer.
     fn pass<T: Send>(kernels: impl FnOnce() -> T + Send) -> T {
-        let output = kernels();
-        if let Some(cache) = CACHE.get() {
-            libraries::in_turn(&CudaRuntime::client(&CudaDevice::default()), || cache.seal());
-        }
-        output
+        let mut output = None;
+        libraries::in_turn(libraries::client(), || {
+            output = Some(kernels());
+            // A pass may have compiled kernels, which this thread writes.
+            if let Some(cache) = CACHE.get() {
+                cache.seal();
+            }
+        });
+        output.expect("the call has returned")
+    }
+
+    const IS_QUEUED: bool = true;
+
+    fn start_reading(x: Tensor<Self, 4>) -> Reading {
+        reading::start(x)
     }
 
     fn convolve(
@@ -191,6 +206,19 @@ impl Kernels for Cuda {
         group_norm::row_moments(x, groups)
     }
 
+    fn statistics(
+        moments: Tensor<Self, 2>,
+        channels: usize,
+        groups: usize,
+        eps: f64,
+    ) -> Tensor<Self, 1> {
+        group_norm::statistics(moments, channels, groups, eps)
+    }
+
+    fn pixels(x: Tensor<Self, 4>) -> Result<Vec<u8>, Flaw> {
+        pixels::pixels(x)
+    }
+
     fn gather(window: Window<Self>) -> Tensor<Self, 4> {
         group_norm::gather(window)
     }
@@ -217,6 +245,10 @@ impl Kernels for Cuda {
         residual: Option<Tensor<Self, 3>>,
     ) -> Tensor<Self, 3> {
         rows::rms_norm(x, weight, eps, factor, residual)
+    }
+
+    fn standardize(x: Tensor<Self, 3>, eps: f64) -> Tensor<Self, 3> {
+        reductions::layer_norm(x, eps)
     }
 
     fn rms_norm_rotated(
@@ -348,8 +380,11 @@ impl Heads {
 
 /// Room without gaps, on the card of another tensor.
 fn empty<const D: usize>(beside: &Tensor<Cuda, D>, shape: impl Into<Shape>, dtype: DType) -> Raw {
-    let Raw { client, device, .. } = raw(beside.clone());
-    empty_device_contiguous_dtype(client, device, shape.into(), dtype)
+    empty_beside(&raw(beside.clone()), shape, dtype)
+}
+
+fn empty_beside(Raw { client, device, .. }: &Raw, shape: impl Into<Shape>, dtype: DType) -> Raw {
+    empty_device_contiguous_dtype(client.clone(), device.clone(), shape.into(), dtype)
 }
 
 /// Blocks for so many threads.

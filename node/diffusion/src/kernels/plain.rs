@@ -1,5 +1,7 @@
 //! Each kernel in plain burn operations: what it means, and what a backend without its own does.
 
+use std::iter::repeat_n;
+
 use burn_tensor::backend::Backend;
 use burn_tensor::module::{attention, conv2d, interpolate};
 use burn_tensor::ops::{AttentionModuleOptions, ConvOptions, InterpolateMode, InterpolateOptions};
@@ -7,6 +9,7 @@ use burn_tensor::{Bool, DType, Tensor, TensorData, activation};
 
 use super::window::Window;
 use super::{ConvKind, Kernels, Mask, Pairs, Rope, Then};
+use crate::tap::values;
 
 /// As [`super::Kernels::upload`].
 pub fn upload<B: Backend>(data: TensorData, device: &B::Device) -> Tensor<B, 1> {
@@ -58,6 +61,33 @@ pub(super) fn row_moments<B: Backend>(x: Tensor<B, 4>, groups: usize) -> Tensor<
     let mean = rows.clone().mean_dim(2);
     let variance = (rows - mean.clone()).square().mean_dim(2);
     Tensor::cat(vec![mean, variance], 2).flatten(1, 2)
+}
+
+/// As [`Kernels::statistics`], on the host.
+///
+/// Source: Chan, Golub and LeVeque (1979), for parts of equal size.
+pub(super) fn statistics<B: Backend>(
+    moments: Tensor<B, 2>,
+    channels: usize,
+    groups: usize,
+    eps: f64,
+) -> Tensor<B, 1> {
+    let ([_, length], device) = (moments.dims(), moments.device());
+    let mut statistics = Vec::new();
+    for item in values(moments).chunks(length) {
+        let of_group = |group| {
+            let rows = item.as_chunks::<2>().0.iter().skip(group).step_by(groups);
+            let (count, rows) = (rows.len() as f64, rows.map(|row| row.map(f64::from)));
+            let mean = rows.clone().map(|[mean, _]| mean).sum::<f64>() / count;
+            let spread = rows.map(|[own, variance]| variance + (own - mean) * (own - mean));
+            (mean as f32, (spread.sum::<f64>() / count + eps).sqrt().recip() as f32)
+        };
+        let of_channels = |group| repeat_n(of_group(group), channels / groups);
+        let (means, factors): (Vec<_>, Vec<_>) = (0..groups).flat_map(of_channels).unzip();
+        statistics.extend(means.into_iter().chain(factors));
+    }
+    let shape = [statistics.len()];
+    Tensor::from_data(TensorData::new(statistics, shape), (&device, DType::F32))
 }
 
 /// As [`Kernels::gather`].
@@ -113,6 +143,15 @@ pub fn rms_norm<B: Backend, const D: usize>(
     let x = x.cast(DType::F32);
     let square = x.clone().square().mean_dim(D - 1);
     (x / (square + eps).sqrt()).cast(dtype) * weight.unsqueeze()
+}
+
+/// As [`super::Kernels::standardize`].
+pub fn layer_norm<B: Backend>(x: Tensor<B, 3>, eps: f64) -> Tensor<B, 3> {
+    let dtype = x.dtype();
+    let x = x.cast(DType::F32);
+    let centred = x.clone() - x.mean_dim(2);
+    let variance = centred.clone().square().mean_dim(2);
+    (centred / (variance + eps).sqrt()).cast(dtype)
 }
 
 /// What [`super::Kernels::rms_norm_rotated`] does after the norm.

@@ -2,17 +2,15 @@
 //!
 //! strips → moments of each row → [`Norm`] of the whole image → [`Window`] → convolution
 //!
-//! Moments are taken row by row and joined on the host, so a norm has the same bits however the
+//! Moments are taken row by row and then joined, so a norm has the same bits however the
 //! image is cut into strips.
 
-use std::iter::repeat_n;
 use std::ops::Range;
 
+use burn_tensor::Tensor;
 use burn_tensor::backend::Backend;
-use burn_tensor::{DType, Tensor, TensorData};
 
 use super::{Kernels, Then};
-use crate::tap::values;
 
 /// Consecutive rows of an image, in the tensors that hold them.
 #[derive(Debug)]
@@ -50,8 +48,6 @@ pub(crate) struct Norm<B: Backend> {
 
 impl<B: Kernels> Norm<B> {
     /// Takes the statistics of an image from its strips.
-    ///
-    /// Source: Chan, Golub and LeVeque (1979), for parts of equal size.
     pub(crate) fn over(
         strips: impl IntoIterator<Item = Tensor<B, 4>>,
         affine: [Tensor<B, 1>; 2],
@@ -61,23 +57,7 @@ impl<B: Kernels> Norm<B> {
     ) -> Self {
         let moments = strips.into_iter().map(|strip| B::row_moments(strip, groups));
         let moments = Tensor::cat(moments.collect(), 1);
-        let ([_, length], [channels]) = (moments.dims(), affine[0].dims());
-        let mut statistics = Vec::new();
-        for item in values(moments).chunks(length) {
-            let of_group = |group| {
-                let rows = item.as_chunks::<2>().0.iter().skip(group).step_by(groups);
-                let (count, rows) = (rows.len() as f64, rows.map(|row| row.map(f64::from)));
-                let mean = rows.clone().map(|[mean, _]| mean).sum::<f64>() / count;
-                let spread = rows.map(|[own, variance]| variance + (own - mean) * (own - mean));
-                (mean as f32, (spread.sum::<f64>() / count + eps).sqrt().recip() as f32)
-            };
-            let of_channels = |group| repeat_n(of_group(group), channels / groups);
-            let (means, factors): (Vec<_>, Vec<_>) = (0..groups).flat_map(of_channels).unzip();
-            statistics.extend(means.into_iter().chain(factors));
-        }
-        let shape = [statistics.len()];
-        let options = (&affine[0].device(), DType::F32);
-        let statistics = Tensor::from_data(TensorData::new(statistics, shape), options);
+        let statistics = B::statistics(moments, affine[0].dims()[0], groups, eps);
         Self { statistics, affine, then }
     }
 }

@@ -5,10 +5,10 @@ use burn_tensor::Tensor;
 use super::Pipeline;
 use crate::autoencoder::Posterior;
 use crate::image::Image;
-use crate::kernels::Kernels;
+use crate::kernels::{Kernels, pixels};
 use crate::plan::vae::{Budget, Route, VaeWork};
 use crate::request::RequestError;
-use crate::run::{StepError, check_finite};
+use crate::run::StepError;
 use crate::tap::{Tap, values};
 use crate::tiles;
 use crate::weights::Precision;
@@ -25,27 +25,53 @@ impl<B: Kernels> Pipeline<B> {
     /// # Errors
     /// A value of the picture is no finite number, or a picture is blank.
     pub fn decode(&self, latents: Vec<f32>, shape: [usize; 4]) -> Result<Vec<f32>, StepError> {
-        let ([batch, channels, height, width], config) = (shape, &self.config.autoencoder);
-        let route = self.route([height, width].map(|edge| (edge * config.scale()) as u32));
-        let decode = |latents, [height, width]: [usize; 2]| {
-            let z = self.tensor(latents, [1, channels, height, width]);
-            let z = z.div_scalar(config.scaling_factor).add_scalar(config.shift_factor);
-            values(self.autoencoder.decode_in(route.striping, z, &mut Tap::closed()))
+        let [batch, _, height, width] = shape;
+        let mut all = Vec::new();
+        for item in latents.chunks(latents.len() / batch) {
+            let mut planes = self.planes(item, [height, width], self.route_of([height, width]));
+            pixels::finish(&mut planes)?;
+            all.append(&mut planes);
+        }
+        Ok(all)
+    }
+
+    /// As [`Self::decode`], for one image's latents of this height and width, to its pixels.
+    pub(crate) fn decode_image(
+        &self,
+        latents: &[f32],
+        size: [usize; 2],
+    ) -> Result<Image, StepError> {
+        let route = self.route_of(size);
+        let rgb = match route.is_tiled {
+            true => pixels::of_planes(self.planes(latents, size, route)),
+            false => B::pixels(self.decoded(latents.to_vec(), size, route)),
         };
-        let images = latents.chunks(latents.len() / batch).map(|item| match route.is_tiled {
-            true => tiles::convert(item, [height, width], [1, config.scale()], decode),
-            false => decode(item.to_vec(), [height, width]),
-        });
-        let mut planes = images.reduce(|all, image| [all, image].concat()).unwrap_or_default();
-        // Before the clamp, which would make a NaN black.
-        check_finite(&planes, || "the decoded pixels".into())?;
-        if planes.chunks(planes.len() / batch).any(is_blank) {
-            return Err(StepError::Blank);
+        let [height, width] = size.map(|edge| (edge * self.config.autoencoder.scale()) as u32);
+        Ok(Image { width, height, rgb: rgb? })
+    }
+
+    fn route_of(&self, latents_size: [usize; 2]) -> Route {
+        self.route(latents_size.map(|edge| (edge * self.config.autoencoder.scale()) as u32))
+    }
+
+    fn planes(&self, latents: &[f32], size: [usize; 2], route: Route) -> Vec<f32> {
+        let decode = |latents, size| values(self.decoded(latents, size, route));
+        match route.is_tiled {
+            true => tiles::convert(latents, size, [1, self.config.autoencoder.scale()], decode),
+            false => decode(latents.to_vec(), size),
         }
-        for value in &mut planes {
-            *value = (*value / 2.0 + 0.5).clamp(0.0, 1.0);
-        }
-        Ok(planes)
+    }
+
+    fn decoded(
+        &self,
+        latents: Vec<f32>,
+        [height, width]: [usize; 2],
+        route: Route,
+    ) -> Tensor<B, 4> {
+        let config = &self.config.autoencoder;
+        let z = self.tensor(latents, [1, config.latent_channels, height, width]);
+        let z = z.div_scalar(config.scaling_factor).add_scalar(config.shift_factor);
+        self.autoencoder.decode_in(route.striping, z, &mut Tap::closed())
     }
 
     /// Encodes an image for an image-to-image run.
@@ -117,14 +143,4 @@ impl<B: Kernels> Pipeline<B> {
         let (mean, logvar) = moments.split_at(moments.len() / 2);
         Posterior { mean: half(mean), logvar: half(logvar) }
     }
-}
-
-/// Whether a picture would be all black, or each of its planes has one value alone.
-///
-/// # Shapes
-/// - planes: `[3, height, width]`, about -1..1
-fn is_blank(planes: &[f32]) -> bool {
-    let is_flat = |plane: &[f32]| plane.iter().all(|value| *value == plane[0]);
-    planes.iter().all(|value| *value <= -1.0 + 1.0 / 255.0)
-        || planes.chunks(planes.len() / 3).all(is_flat)
 }

@@ -98,8 +98,7 @@ impl<B: Kernels> Pipeline<B> {
         let velocity: Vec<f32> = noise.iter().zip(&clean).map(|(noise, z)| noise - z).collect();
 
         progress("decode");
-        let planes = self.decode(clean, shape).ok();
-        let decoded = planes.map(|planes| Image::from_planes(&planes, EDGE_PIXELS, EDGE_PIXELS));
+        let decoded = self.decode_image(&clean, [height, width]).ok();
         Ok(SanityCheck {
             direction: cosine(&predicted, &velocity),
             round_trip_db: decoded.as_ref().map_or(0.0, |decoded| psnr(decoded, &image)),

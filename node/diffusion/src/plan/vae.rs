@@ -3,6 +3,8 @@
 //! One estimate serves the encoder and the decoder. F32 stands for a CPU and BF16 for a GPU. The
 //! examples `footprint` and `vae_cost` measure what the counts of strips below stand for.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use super::{Placement, TILE_LATENTS, Work, reserved_bytes, step_bytes};
 use crate::autoencoder::{QUERY_BLOCKS_PER_STRIP, Striping};
 use crate::config::PipelineConfig;
@@ -11,6 +13,12 @@ use crate::weights::Precision;
 
 /// Bytes of one channel of a strip: 64 rows of 1,024 pixels on a GPU, 32 on a CPU.
 const STRIP_CHANNEL_BYTES: usize = 128 << 10;
+
+/// Pixels of a strip on a large GPU, which would otherwise wait for the host to launch each strip's kernels.
+const LARGE_STRIP_PIXELS: usize = 1024 * 1024;
+/// Whether this process's GPU is a large one. Strips decide an image's last bits, so that follows
+/// from the GPU's type, and never from its free memory.
+static IS_GPU_LARGE: AtomicBool = AtomicBool::new(false);
 
 /// Host memory that CubeCL pins for reading strips, and keeps: a page, whose size grows with the GPU.
 const PINNED_BYTES: u64 = 1 << 30;
@@ -43,10 +51,24 @@ pub(crate) struct VaeWork<'a> {
     threads: usize,
 }
 
+/// Chooses the strips for the one GPU of this process, by all the memory that it is built with.
+///
+/// Returns what the determinism class must say of that.
+#[cfg(feature = "cuda")]
+pub(crate) fn choose_strips(gpu_bytes: u64) -> &'static str {
+    let is_large = gpu_bytes >= 64 << 30;
+    IS_GPU_LARGE.store(is_large, Ordering::Relaxed);
+    if is_large { "-large" } else { "" }
+}
+
 impl Route {
     /// Strips of the usual size on the device.
     pub(crate) fn usual(precision: Precision, is_tiled: bool) -> Self {
-        let pixels = STRIP_CHANNEL_BYTES / precision.bytes() as usize;
+        let is_large = precision == Precision::Bf16 && IS_GPU_LARGE.load(Ordering::Relaxed);
+        let pixels = match is_large && !is_tiled {
+            true => LARGE_STRIP_PIXELS,
+            false => STRIP_CHANNEL_BYTES / precision.bytes() as usize,
+        };
         Self { striping: Striping::new(pixels, Placement::Device), is_tiled }
     }
 }

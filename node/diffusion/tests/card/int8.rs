@@ -16,7 +16,7 @@ use burn_flex::{Flex, FlexDevice};
 use burn_tensor::Tensor;
 use safetensors::{Dtype, tensor::TensorView};
 
-use super::{assert_same_image, device, exact, random, sent};
+use super::{assert_near, assert_same_image, device, exact, random, sent};
 
 use crate::TOY;
 
@@ -39,14 +39,16 @@ fn toy(backend: BackendChoice) -> AnyPipeline {
 #[test]
 fn a_product_has_the_same_bits_as_on_the_cpu() {
     // The real widths; groups of 64 and of 16; more tokens than cuBLAS's step, and fewer.
-    for [tokens, d_in, d_out] in [[3, 10_240, 8], [37, 3840, 24], [64, 192, 40], [1, 160, 16]] {
+    for [tokens, d_in, d_out] in
+        [[130, 64, 504], [3, 10_240, 8], [37, 3840, 24], [64, 192, 40], [1, 160, 16]]
+    {
         // One huge channel, as trained models have.
         let x = random(1, [tokens, d_in]).slice_fill([0..tokens, 5..6], 768.0);
         let weight = quantised(2, [d_out, d_in]);
         let expected = Flex::project(x.clone(), &Flex::packed(weight.clone(), &FlexDevice));
         for place in [<Cuda>::packed, <Cuda>::streamed] {
             let ours = Cuda::project(sent(&x), &place(weight.clone(), device()));
-            assert!(values(ours) == values(exact(expected.clone())), "{tokens} x {d_in}");
+            assert_near(ours, exact(expected.clone()), 0.0);
         }
     }
 }

@@ -50,8 +50,11 @@ fn random<const D: usize>(seed: u64, shape: [usize; D]) -> Tensor<Flex, D> {
     exact(Tensor::from_data(TensorData::new(drawn, shape), &FlexDevice))
 }
 
+/// Not by `cast`, which drops the last three bits first and so rounds some values the wrong way.
 fn exact<const D: usize>(x: Tensor<Flex, D>) -> Tensor<Flex, D> {
-    x.cast(DType::BF16).cast(DType::F32)
+    let dims = x.dims();
+    let rounded = values(x).into_iter().map(|value| half::bf16::from_f32(value).to_f32());
+    Tensor::from_data(TensorData::new(rounded.collect(), dims), &FlexDevice)
 }
 
 fn sent<const D: usize>(x: &Tensor<Flex, D>) -> Tensor<Cuda, D> {
@@ -180,12 +183,37 @@ fn a_norm_takes_its_own_items_factor_and_its_residual() {
 }
 
 #[test]
+fn a_layer_norm_far_from_zero_keeps_its_variance() {
+    for dim in [3840, 10] {
+        let x = exact(random(1, [2, 3, dim]) + random(2, [2, 3, 1]) + 100.0);
+        assert_near(Cuda::standardize(sent(&x), 0.1), plain::layer_norm(x, 0.1), 1.0);
+    }
+}
+
+#[test]
+fn pixels_and_their_flaws_are_those_of_the_cpu() {
+    let image = random(1, [1, 3, 9, 15]);
+    let one =
+        |x: &Tensor<Flex, 4>, value: f32| x.clone().slice_fill([0..1, 2..3, 8..9, 14..15], value);
+    let (flat, black) =
+        (random(2, [1, 3, 1, 1]).expand(image.dims()), image.clone().abs().neg() - 1.0);
+    let images = [image.clone(), one(&flat, 0.25), one(&black, -0.98)];
+    let flawed = [one(&image, f32::NAN), one(&image, f32::NEG_INFINITY), flat, black];
+    for (at, x) in images.into_iter().chain(flawed).enumerate() {
+        let x = exact(x);
+        let (ours, expected) = (Cuda::<f32>::pixels(sent(&x).cast(DType::F32)), Flex::pixels(x));
+        assert_eq!((expected.is_ok(), ours), (at < 3, expected));
+    }
+}
+
+#[test]
 fn heads_are_normalised_and_turned() {
     use Pairs::{Adjacent, Halves};
-    for (pairs, batch, head_dim) in
-        [(Adjacent, 2, 128), (Adjacent, 1, 10), (Halves, 2, 128), (Halves, 1, 10)]
-    {
-        let (x, weight) = (random(1, [2, 5, 3, head_dim]), random(2, [head_dim]));
+    // More heads than a block takes at once; a head of 70 has more vectors than a warp has lanes.
+    let cases = [(2, 128), (1, 10), (1, 70)]
+        .map(|(batch, dim)| [Adjacent, Halves].map(|it| (it, batch, dim)));
+    for (pairs, batch, head_dim) in cases.into_iter().flatten() {
+        let (x, weight) = (random(1, [2, 5, 11, head_dim]), random(2, [head_dim]));
         let angles = random(3, [batch, 5, head_dim / 2]);
         let rope = Rope { cos: angles.clone().cos(), sin: angles.sin() };
         let [cos, sin] = [&rope.cos, &rope.sin].map(|x| Tensor::from_data(x.to_data(), device()));
@@ -243,10 +271,12 @@ fn attention_has_wide_scores_and_values_beyond_f16() {
 
 #[test]
 fn a_key_that_is_no_number_stays_one_through_attention() {
-    let x = random(1, [1, 9, 1, 16]);
-    let k = x.clone().slice_fill([0..1, 4..5, 0..1, 0..1], f32::NAN);
-    let ours = Cuda::attend(sent(&x), sent(&k), sent(&x), &Mask::None);
-    assert!(values(ours).iter().all(|value| value.is_nan()));
+    for head_dim in [16, 128, 512] {
+        let x = random(1, [1, 9, 1, head_dim]);
+        let k = x.clone().slice_fill([0..1, 4..5, 0..1, 0..1], f32::NAN);
+        let ours = Cuda::attend(sent(&x), sent(&k), sent(&x), &Mask::None);
+        assert!(values(ours).iter().all(|value| value.is_nan()), "{head_dim}");
+    }
 }
 
 /// The toy's rows are so short that burn copies the parts of a fused product; the real model's stay views.
@@ -310,6 +340,24 @@ fn the_gpu_generates_the_image_of_the_cpu_from_q8_0() {
     });
     assert!(gpu.class().contains("q8_0"), "{}", gpu.class());
     assert_same_image(&gpu, &cpu);
+}
+
+#[test]
+fn a_step_that_was_started_early_does_not_outlive_a_resume() {
+    let model = AnyPipeline::load(BackendChoice::Cuda, TOY.as_ref(), &mut |_| {}).expect("the toy");
+    let [mut other, mut resumed] = [1, 2].map(|seed| {
+        let request = Request { steps: 2, seed, ..Request::new("a cat", 32, 32) };
+        let mut run = model.begin(&request).expect("a sound request");
+        run.step().expect("numbers");
+        run
+    });
+
+    resumed.resume_from(other.latents(), 1).expect("a checkpoint");
+
+    for run in [&mut other, &mut resumed] {
+        assert!(run.step().expect("numbers").is_some());
+    }
+    assert!(resumed.latents() == other.latents());
 }
 
 fn assert_same_image(card: &AnyPipeline, cpu: &AnyPipeline) {

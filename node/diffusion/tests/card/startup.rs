@@ -172,6 +172,13 @@ fn falling_back_to_the_cpu_is_logged_with_its_reason() {
 }
 
 #[test]
+fn the_checks_of_a_large_gpu_take_its_whole_images() {
+    let large = ("CARD_GIB", "79.1");
+    check(&[large], &["-large-cublas-1-cudnn-91301 "]);
+    check(&[large, ("CARD_USED_MB", "84400")], &["its check needs 1.14 GB"]);
+}
+
+#[test]
 fn a_gpu_that_fails_the_check_of_int8_computes_in_bf16_and_says_so() {
     for (variable, reason) in [
         (("CARD_INT8", "off-by-one"), "cuBLAS sums to"),

@@ -10,11 +10,12 @@
 //! Source: Dao, *FlashAttention-2* (2023), algorithm 1; PTX ISA, "Matrix fragments for mma.m16n8k16".
 
 use burn_cuda::Cuda;
-use burn_tensor::{DType, Tensor, activation};
+use burn_tensor::{DType, Tensor};
 use cubecl::cmma::{MatrixIdent, MmaDefinition};
 use cubecl::prelude::*;
 use half::bf16;
 
+use super::reductions::softmax;
 use super::{BLOCK, Heads, Mask, Raw, THREADS, WARPS, empty, libraries, plain, product, tensor};
 use crate::plan::vae::SCORES_MAX;
 
@@ -138,14 +139,14 @@ fn in_parts([q, k, v]: [Tensor<Cuda, 4>; 3], mask: &Mask) -> Tensor<Cuda, 4> {
     let rows = (SCORES_MAX / (batch * heads * keys)).max(1);
     let part = |first: usize| {
         let q = q.clone().narrow(2, first, rows.min(tokens - first));
-        let mut scores = product(q, k.clone().transpose(), DType::F32).mul_scalar(scale);
+        let mut scores = product(q, k.clone().transpose(), DType::F32);
         if let Some(bias) = &bias {
             scores = scores + bias.clone();
         }
         if matches!(mask, Mask::Causal) {
             scores = scores.full_like(UNSEEN).triu(first as i64 + 1) + scores;
         }
-        product(activation::softmax(scores, 3).cast(dtype), v.clone(), dtype)
+        product(softmax(scores, scale, dtype), v.clone(), dtype)
     };
     Tensor::cat((0..tokens).step_by(rows).map(part).collect(), 2).swap_dims(1, 2)
 }

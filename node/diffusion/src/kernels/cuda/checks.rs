@@ -1,7 +1,7 @@
 //! The checks that NVIDIA's libraries must pass at startup.
 //!
 //! A library chooses its kernel by the shapes, so these are the shapes of a 1024×1024 job of the
-//! published model, and two of 512×512 that get other kernels; `node/scripts/card plans` verifies
+//! published model, and three of 512×512 that get other kernels; `node/scripts/card plans` verifies
 //! that with the real cuDNN. All operands are views of one buffer of known values, and some results
 //! in three rows are computed again on the host.
 
@@ -16,12 +16,10 @@ use super::cudnn::Cudnn;
 use super::libraries::copy_to_gpu;
 use super::{CHANNELS_SECOND, ConvKind, Mask, Raw, raw, view};
 use crate::noise::{Purpose, normal};
+use crate::plan::gigabytes;
 use crate::plan::vae::Route;
 use crate::tap::values;
 use crate::weights::Precision;
-
-/// The GPU memory that the checks take: the operands, the largest result, and rounding.
-pub(super) const MEMORY_BYTES: u64 = 380_000_000;
 
 /// How far a library's value may be from the host's, of that one and a typical one: four roundings to BF16.
 const TOLERANCE: f32 = 4.0 / 256.0;
@@ -38,8 +36,9 @@ pub(super) const PRODUCTS: [[usize; 2]; 4] =
 /// Queries and keys: of a small image, of the image alone, with its prompt, and beside a longer negative prompt.
 const ATTENTIONS: [[usize; 2]; 4] =
     [[1024, 1024], [4096, 4096], [TOKENS, TOKENS], [TOKENS + 32, TOKENS]];
-/// The autoencoder's layers: channels in and out, and the edge of the larger of their two images.
-const CONVOLUTIONS: [(ConvKind, [usize; 3]); 21] = [
+/// The autoencoder's layers: channels in and out, in whole vectors, and the edge of the larger of their two images.
+const CONVOLUTIONS: [(ConvKind, [usize; 3]); 24] = [
+    (ConvKind::Same, [512, 32, 64]),
     (ConvKind::Same, [512, 512, 64]),
     (ConvKind::Same, [16, 512, 128]),
     (ConvKind::Same, [512, 32, 128]),
@@ -51,6 +50,8 @@ const CONVOLUTIONS: [(ConvKind, [usize; 3]); 21] = [
     (ConvKind::Same, [512, 256, 512]),
     (ConvKind::Same, [128, 128, 1024]),
     (ConvKind::Same, [256, 128, 1024]),
+    (ConvKind::Same, [128, 8, 1024]),
+    (ConvKind::Same, [8, 128, 1024]),
     (ConvKind::Point, [256, 512, 256]),
     (ConvKind::Point, [128, 256, 512]),
     (ConvKind::Point, [512, 256, 512]),
@@ -68,8 +69,21 @@ pub(super) const PERIOD: usize = 65_521;
 /// Where the second and the third operand begin; the first begins at 0.
 const SECOND: usize = 1024;
 const THIRD: usize = 2048;
-/// Values of the buffer: the widest weight is the largest operand.
-const LENGTH: usize = SECOND + 3840 * 20_480;
+
+/// Returns the rows of a strip in an image with this edge.
+fn strip_rows(edge: usize) -> usize {
+    Route::usual(Precision::Bf16, false).striping.rows(edge).min(edge)
+}
+
+/// Returns the values of the largest operand: the widest weight, or the largest strip.
+fn length() -> usize {
+    SECOND + (3840 * 20_480).max((strip_rows(1024) + 4) * 1024 * 256)
+}
+
+/// Returns the GPU memory that the checks take: the operands, a result of about their size, and rounding.
+fn memory_bytes() -> u64 {
+    (2 * length() * size_of::<bf16>()) as u64 + 65_000_000
+}
 
 /// Normal values on the GPU, which the host knows too.
 pub(super) struct Operands {
@@ -78,11 +92,17 @@ pub(super) struct Operands {
 }
 
 impl Operands {
-    pub(super) fn new(device: &CudaDevice) -> Self {
+    pub(super) fn new(device: &CudaDevice, free_bytes: u64) -> Result<Self, String> {
+        if free_bytes < memory_bytes() {
+            let [needed, free] = [memory_bytes(), free_bytes].map(gigabytes);
+            return Err(format!(
+                "its check needs {needed} and the GPU has {free} free; stop other programs that use it"
+            ));
+        }
         let period = normal(1, 0, Purpose::Latents, PERIOD).into_iter().map(bf16::from_f32);
         let bytes: Vec<_> = period.clone().flat_map(bf16::to_le_bytes).collect();
-        let buffer = repeated(&bytes, 2 * LENGTH, device);
-        Self { period: period.map(bf16::to_f32).collect(), buffer }
+        let buffer = repeated(&bytes, 2 * length(), device);
+        Ok(Self { period: period.map(bf16::to_f32).collect(), buffer })
     }
 
     pub(super) fn check_products(&self, cublas: &Cublas) -> Result<(), String> {
@@ -137,7 +157,7 @@ impl Operands {
         kind: ConvKind,
         [c_in, c_out, image_edge]: [usize; 3],
     ) -> Result<(), String> {
-        let rows = Route::usual(Precision::Bf16, false).striping.rows(image_edge).min(image_edge);
+        let rows = strip_rows(image_edge);
         // A strip with its halo, after it was enlarged or padded.
         let ([height, width], stride, padding) = match kind {
             ConvKind::Same => ([rows + 2, image_edge], 1, 1),

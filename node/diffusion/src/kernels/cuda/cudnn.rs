@@ -33,6 +33,8 @@ const VERSION_MIN: usize = 90_000;
 pub(super) const ATTENTION_VERSION_MIN: usize = 91_301;
 /// burn copies a slice unless it begins at a multiple of so many bytes.
 const SLICE_ALIGNMENT: usize = 512;
+/// Its kernels take channels in whole vectors of sixteen bytes.
+const CHANNELS_STEP: usize = 8;
 /// Convolution plans that are kept. A new image size takes up to forty.
 const PLANS_MAX: usize = 768;
 
@@ -92,8 +94,7 @@ impl Cudnn {
         true
     }
 
-    /// A convolution with its bias, as burn's; none where it has no kernel, for F32, and for channels that are not whole
-    /// vectors of sixteen bytes.
+    /// A convolution with its bias, as burn's; none where it has no kernel, and for F32.
     pub(super) fn convolve(
         &self,
         [x, weight]: [&Tensor<Cuda, 4>; 2],
@@ -102,8 +103,13 @@ impl Cudnn {
     ) -> Option<Tensor<Cuda, 4>> {
         let (of_x @ [batch, _, height, width], of_weight @ [c_out, c_in, edge, _]) =
             (x.dims(), weight.dims());
-        if x.dtype() != DType::BF16 || !c_in.is_multiple_of(8) || !c_out.is_multiple_of(8) {
+        if x.dtype() != DType::BF16 {
             return None;
+        }
+        if !c_in.is_multiple_of(CHANNELS_STEP) || !c_out.is_multiple_of(CHANNELS_STEP) {
+            let x = padded(x.clone().permute(CHANNELS_LAST), 3).permute(CHANNELS_SECOND);
+            let (weight, bias) = (padded(padded(weight.clone(), 0), 1), padded(bias.clone(), 0));
+            return Some(self.convolve([&x, &weight], &bias, options)?.narrow(1, 0, c_out));
         }
         let (stride, padding) = (options.stride[0], options.padding[0]);
         let [rows, columns] =
@@ -148,6 +154,17 @@ impl AttentionCompiler for Cudnn {
     fn wait(&self) {
         compiler::wait();
     }
+}
+
+/// Appends zeros to an axis of channels, up to whole vectors.
+fn padded<const D: usize>(x: Tensor<Cuda, D>, axis: usize) -> Tensor<Cuda, D> {
+    let mut dims = x.dims();
+    dims[axis] = dims[axis].next_multiple_of(CHANNELS_STEP);
+    if dims == x.dims() {
+        return x;
+    }
+    let place = x.dims().map(|length| 0..length);
+    Tensor::zeros(dims, (&x.device(), x.dtype())).slice_assign(place, x)
 }
 
 /// Returns the graph of attention whose queries, keys and values have these pitches.

@@ -1,6 +1,6 @@
 //! Group norm in two passes that never hold an image in F32.
 //!
-//! x → moments of each channel in each stripe of a row → those of each group in the row
+//! x → moments of each channel in each stripe of a row → those of each group in the row → in the image
 //!
 //! rows of several tensors → normalised, activated → one tensor
 //!
@@ -10,10 +10,10 @@ use burn_cuda::Cuda;
 use burn_tensor::{DType, Tensor};
 use cubecl::prelude::*;
 
-use super::rows::{activated, thread};
+use super::rows::{activated, block_sum, thread};
 use super::{
-    BLOCK, CHANNELS_LAST, CHANNELS_SECOND, LANES, Then, array, blocks, empty, into_contiguous, raw,
-    tensor, vector_width,
+    BLOCK, CHANNELS_LAST, CHANNELS_SECOND, LANES, THREADS, Then, array, blocks, empty,
+    into_contiguous, raw, tensor, vector_width,
 };
 use crate::kernels::window::Window;
 
@@ -51,6 +51,28 @@ pub(super) fn row_moments(x: Tensor<Cuda, 4>, groups: usize) -> Tensor<Cuda, 2> 
         channels / groups,
     );
     tensor(of_groups)
+}
+
+/// As [`super::Kernels::statistics`].
+pub(super) fn statistics(
+    moments: Tensor<Cuda, 2>,
+    channels: usize,
+    groups: usize,
+    eps: f64,
+) -> Tensor<Cuda, 1> {
+    let [batch, length] = moments.dims();
+    let output = empty(&moments, [batch * 2 * channels], DType::F32);
+    statistics_kernel::launch(
+        &output.client,
+        CubeCount::new_2d(groups as u32, batch as u32),
+        BLOCK,
+        array(moments),
+        output.clone().into_array_arg(),
+        length / (2 * groups),
+        channels / groups,
+        eps as f32,
+    );
+    tensor(output)
 }
 
 /// As [`super::Kernels::gather`].
@@ -157,6 +179,35 @@ fn groups_kernel(
     if lane == 0 {
         of_groups[2 * group] = mean;
         of_groups[2 * group + 1] = variance;
+    }
+}
+
+/// Joins the moments of a group's rows, for each of its `members` channels; a block for each group of each item.
+#[cube(launch)]
+fn statistics_kernel(
+    moments: &Array<f32>,
+    output: &mut Array<f32>,
+    rows: usize,
+    members: usize,
+    eps: f32,
+) {
+    let (group, groups, item) = (CUBE_POS_X as usize, CUBE_COUNT_X as usize, CUBE_POS_Y as usize);
+    let first = 2 * (item * rows * groups + group);
+    let mut sum = 0.0f32;
+    for row in range_stepped(UNIT_POS as usize, rows, THREADS) {
+        sum += moments[first + 2 * row * groups];
+    }
+    let mean = block_sum(sum) / rows as f32;
+    let mut spread = 0.0f32;
+    for row in range_stepped(UNIT_POS as usize, rows, THREADS) {
+        let at = first + 2 * row * groups;
+        spread += moments[at + 1] + (moments[at] - mean) * (moments[at] - mean);
+    }
+    let factor = 1.0f32 / (block_sum(spread) / rows as f32 + eps).sqrt();
+    for member in range_stepped(UNIT_POS as usize, members, THREADS) {
+        let at = (2 * item * groups + group) * members + member;
+        output[at] = mean;
+        output[at + groups * members] = factor;
     }
 }
 

@@ -8,22 +8,23 @@
 use std::cell::LazyCell;
 use std::ffi::c_void;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 
 use burn_cuda::CudaDevice;
 use cubecl::Runtime;
+use cubecl::bytes::Bytes;
 use cubecl::client::ComputeClient;
 use cubecl::cuda::CudaRuntime;
 use cubecl::device::Device;
 use cubecl::device_handle::DeviceHandle;
-use cubecl::server::Handle;
+use cubecl::server::{ComputeServer, Handle};
+use cubecl::stream_id::StreamId;
 use cudarc::driver::result as driver;
 
 use super::Raw;
-use super::checks::{self, Operands};
+use super::checks::Operands;
 use super::cublas::Cublas;
 use super::cudnn::{ATTENTION_VERSION_MIN, Cudnn};
-use crate::plan::gigabytes;
 
 /// The variable that names libraries to do without: some of [`NAMES`], separated by commas.
 const WITHOUT: &str = "ATELIER_CUDA_WITHOUT";
@@ -35,6 +36,12 @@ static CUBLAS: OnceLock<Cublas> = OnceLock::new();
 static CUDNN: OnceLock<Cudnn> = OnceLock::new();
 static CUDNN_FOR_ATTENTION: OnceLock<&Cudnn> = OnceLock::new();
 static CUDNN_FOR_CONVOLUTIONS: OnceLock<&Cudnn> = OnceLock::new();
+
+pub(super) fn client() -> &'static ComputeClient<CudaRuntime> {
+    static CLIENT: LazyLock<ComputeClient<CudaRuntime>> =
+        LazyLock::new(|| CudaRuntime::client(&CudaDevice::default()));
+    &CLIENT
+}
 
 pub(super) fn cublas() -> Option<&'static Cublas> {
     CUBLAS.get()
@@ -66,14 +73,7 @@ pub(crate) fn open(device: &CudaDevice, free_bytes: u64) -> Result<String, Strin
     }
     let found = find_stream(device)?;
     STREAM.get_or_init(|| found);
-    let operands = LazyCell::new(|| match free_bytes >= checks::MEMORY_BYTES {
-        true => Ok(Operands::new(device)),
-        false => Err(format!(
-            "its check needs {} and the GPU has {} free; stop other programs that use it",
-            gigabytes(checks::MEMORY_BYTES),
-            gigabytes(free_bytes)
-        )),
-    });
+    let operands = LazyCell::new(|| Operands::new(device, free_bytes));
     let operands = || operands.as_ref().map_err(String::clone);
     let cublas = attempt("cublas", &without, || {
         let cublas = Cublas::open(stream())?;
@@ -138,8 +138,7 @@ fn check_attention_version(cudnn: &Cudnn) -> Result<(), String> {
 ///
 /// CubeCL 0.10, which is pinned, has no call for it, and tells it only in the description of its server.
 fn find_stream(device: &CudaDevice) -> Result<usize, String> {
-    let server = DeviceHandle::<<CudaRuntime as Runtime>::Server>::new(device.to_id());
-    let told = server.submit_blocking(|server| format!("{server:?}")).unwrap_or_default();
+    let told = server(device).submit_blocking(|server| format!("{server:?}")).unwrap_or_default();
     let address = |rest: &str| usize::from_str_radix(rest.split_once(',')?.0, 16).ok();
     match told.split("Stream { sys: 0x").skip(1).map(address).collect::<Vec<_>>()[..] {
         [Some(address)] => Ok(address),
@@ -156,15 +155,33 @@ pub(super) fn stream() -> *mut c_void {
 /// CubeCL's own uploads allocate their target, and copy the bytes once more on the host.
 pub(super) fn copy_to_gpu(bytes: &[u8], target: &Raw) {
     assert!(target.handle.size_in_used() >= bytes.len() as u64);
-    let copied = in_turn(&target.client, || {
-        let (to, stream) = (address(target, &target.handle) as u64, stream().cast());
-        // SAFETY: the target is long enough, as asserted, and `bytes` is borrowed until the copy ends.
-        unsafe {
-            driver::memcpy_htod_async(to, bytes, stream)?;
-            driver::stream::synchronize(stream)
-        }
+    in_turn(&target.client, || copy(bytes, address(target, &target.handle) as u64));
+}
+
+/// As [`copy_to_gpu`], but it waits only for the copy before this one, so that loading goes on meanwhile.
+pub(super) fn start_copy_to_gpu(bytes: Bytes, target: &Raw) {
+    assert!(target.handle.size_in_used() >= bytes.len() as u64);
+    in_turn(&target.client, || ());
+    let (server, memory) = (server(&target.device), target.handle.clone().binding());
+    server.submit(move |server| {
+        let found = server.get_resource(memory, StreamId::current());
+        copy(&bytes, found.expect("the card has what the plan has room for").resource().ptr);
     });
+    server.flush_queue();
+}
+
+/// Must be called on CubeCL's thread, with the address of memory that is long enough.
+fn copy(bytes: &[u8], to: u64) {
+    // SAFETY: both callers assert the length, and `bytes` is borrowed until the copy ends.
+    let copied = unsafe {
+        driver::memcpy_htod_async(to, bytes, stream().cast())
+            .and_then(|()| driver::stream::synchronize(stream().cast()))
+    };
     copied.expect("the GPU accepts a copy into allocated memory");
+}
+
+fn server(device: &CudaDevice) -> DeviceHandle<<CudaRuntime as Runtime>::Server> {
+    DeviceHandle::new(device.to_id())
 }
 
 /// Makes a call on CubeCL's thread, behind all that was started before.

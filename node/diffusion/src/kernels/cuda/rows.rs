@@ -1,4 +1,4 @@
-//! What lies between the products of a block: norms with what follows them, a warp for each row; and the activation.
+//! What lies between the products of a block: norms with what follows them, a block for each token; and the activation.
 //!
 //! A kernel reads values, or the sums of a product in INT8, which it rescales as it loads them.
 
@@ -11,8 +11,8 @@ use cubecl::prelude::*;
 use half::bf16;
 
 use super::{
-    BLOCK, Heads, LANES, Pairs, Raw, Rope, WARPS, array, blocks, empty, into_contiguous, raw,
-    tensor, vector_width,
+    BLOCK, Heads, LANES, Pairs, Raw, Rope, THREADS, WARPS, array, blocks, empty, into_contiguous,
+    raw, tensor, vector_width,
 };
 use crate::kernels::fused::RowNorm;
 
@@ -88,11 +88,12 @@ pub(super) fn rms_norm_into(
     residual: Option<Tensor<Cuda, 3>>,
     output: &Raw,
 ) {
+    let width = vector_width(x.width, output.dtype);
     rms_norm_kernel::launch(
         &output.client,
-        blocks(x.rows.len() * LANES),
+        CubeCount::new_1d(x.rows.len() as u32),
         BLOCK,
-        vector_width(x.width, output.dtype),
+        width,
         x.array(),
         x.token_scales(),
         x.weight_scales(),
@@ -101,15 +102,16 @@ pub(super) fn rms_norm_into(
         residual.map(array).into(),
         output.clone().into_array_arg(),
         x.rows.start,
-        x.rows.len(),
         output.meta.shape()[1],
         norm.eps as f32,
+        x.width / width,
         norm.factor.is_some(),
         x.values.dtype.into(),
         output.dtype.into(),
     );
 }
 
+/// A token has `length` vectors.
 #[cube(launch)]
 fn rms_norm_kernel<I: Numeric, E: Float, N: Size>(
     x: &Array<Vector<I, N>>,
@@ -120,32 +122,33 @@ fn rms_norm_kernel<I: Numeric, E: Float, N: Size>(
     residual: &ComptimeOption<Array<Vector<E, N>>>,
     output: &mut Array<Vector<E, N>>,
     first_row: usize,
-    rows: usize,
     tokens: usize,
     eps: f32,
+    #[comptime] length: usize,
     // CubeCL's cache on disk does not see which of two options is given, and would take the one kernel for the other.
     #[comptime] _has_factor: bool,
     #[define(I)] _input: StorageType,
     #[define(E)] _dtype: StorageType,
 ) {
-    if warp() >= rows {
-        terminate!();
-    }
-    let (row, length) = (first_row + warp(), weight.len());
-    let (first, token) = (warp() * length, token_scale(token_scales, row));
-    let scale = inverse_rms::<I, E, N>(x, weight_scales, token, first, 0, length, eps);
-    for i in range_stepped(UNIT_POS_X as usize, length, LANES) {
-        let mut y =
-            normalised(loaded::<I, E, N>(x, weight_scales, token, first, i), scale, weight[i]);
-        #[comptime]
-        if let ComptimeOption::Some(factor) = factor {
-            y *= factor[row / tokens * length + i];
+    let (row, first) = (first_row + CUBE_POS_X as usize, CUBE_POS_X as usize * length);
+    let token = token_scale(token_scales, row);
+    let scale = inverse_rms::<I, E, N>(x, weight_scales, token, first, eps, length);
+    #[unroll]
+    for round in 0..comptime![length.div_ceil(THREADS)] {
+        let i = round * THREADS + UNIT_POS as usize;
+        if i < length {
+            let values = loaded::<I, E, N>(x, weight_scales, token, first, i);
+            let mut y = normalised(values, scale, weight[i]);
+            #[comptime]
+            if let ComptimeOption::Some(factor) = factor {
+                y *= factor[row / tokens * length + i];
+            }
+            #[comptime]
+            if let ComptimeOption::Some(residual) = residual {
+                y += residual[row * length + i];
+            }
+            output[row * length + i] = y;
         }
-        #[comptime]
-        if let ComptimeOption::Some(residual) = residual {
-            y += residual[row * length + i];
-        }
-        output[row * length + i] = y;
     }
 }
 
@@ -180,12 +183,10 @@ pub(super) fn rms_norm_rotated_into(
 ) {
     let ([_, _, heads, head_dim], is_adjacent) =
         (output.meta.shape().dims(), pairs == Pairs::Adjacent);
-    // Four for each lane are a whole head of the real model.
-    let width =
-        vector_width(if is_adjacent { head_dim } else { head_dim / 2 }, output.dtype).min(4);
+    let width = vector_width(if is_adjacent { head_dim } else { head_dim / 2 }, output.dtype);
     rms_norm_rotated_kernel::launch(
         &output.client,
-        blocks(x.rows.len() * heads * LANES),
+        CubeCount::new_1d(x.rows.len() as u32),
         BLOCK,
         width,
         x.array(),
@@ -196,17 +197,17 @@ pub(super) fn rms_norm_rotated_into(
         array(rope.sin.clone()),
         output.clone().into_array_arg(),
         x.rows.start,
-        x.rows.len(),
-        heads,
         x.pitch / width,
         norm.eps as f32,
+        heads,
+        head_dim / width,
         is_adjacent,
         x.values.dtype.into(),
         output.dtype.into(),
     );
 }
 
-/// Tokens of `x` are `pitch` vectors apart.
+/// Tokens of `x` are `pitch` vectors apart, and a head has `length`. A team of lanes takes one head at a time.
 #[cube(launch)]
 fn rms_norm_rotated_kernel<I: Numeric, E: Float, N: Size>(
     x: &Array<Vector<I, N>>,
@@ -217,49 +218,85 @@ fn rms_norm_rotated_kernel<I: Numeric, E: Float, N: Size>(
     sin: &Array<f32>,
     output: &mut Array<Vector<E, N>>,
     first_row: usize,
-    rows: usize,
-    heads: usize,
     pitch: usize,
     eps: f32,
+    #[comptime] heads: usize,
+    #[comptime] length: usize,
     #[comptime] is_adjacent: bool,
     #[define(I)] _input: StorageType,
     #[define(E)] _dtype: StorageType,
 ) {
-    let length = weight.len();
     let width = x.vector_size().comptime();
-    if warp() >= rows * heads {
-        terminate!();
-    }
-    let (row, first, head) =
-        (first_row + warp() / heads, warp() / heads * pitch, warp() % heads * length);
-    let token = token_scale(token_scales, row);
-    let scale = inverse_rms::<I, E, N>(x, weight_scales, token, first, head, length, eps);
+    let team = comptime![length.next_power_of_two().min(LANES)];
+    let (row, first) = (first_row + CUBE_POS_X as usize, CUBE_POS_X as usize * pitch);
+    let (member, token) = (UNIT_POS as usize % team, token_scale(token_scales, row));
     // The angles of one item may serve a whole batch.
     let angles = row * (length * width / 2) % cos.len();
-    for i in range_stepped(UNIT_POS_X as usize, length, LANES) {
-        let own = loaded::<I, E, N>(x, weight_scales, token, first, head + i);
-        let own = Vector::<f32, N>::cast_from(normalised(own, scale, weight[i]));
-        let mut y = own;
-        if is_adjacent {
-            #[unroll]
-            for j in 0..width / 2 {
-                let (a, b, at) = (own[2 * j], own[2 * j + 1], angles + i * width / 2 + j);
-                y[2 * j] = a * cos[at] - b * sin[at];
-                y[2 * j + 1] = a * sin[at] + b * cos[at];
-            }
-        } else {
-            let k = (i + length / 2) % length;
-            let other = loaded::<I, E, N>(x, weight_scales, token, first, head + k);
-            let other = Vector::<f32, N>::cast_from(normalised(other, scale, weight[k]));
-            let sign = select(i < k, -1.0f32, 1.0f32);
-            #[unroll]
-            for j in 0..width {
-                let at = angles + i.min(k) * width + j;
-                y[j] = own[j] * cos[at] + sign * other[j] * sin[at];
+    #[unroll]
+    for round in 0..comptime![heads.div_ceil(THREADS / team)] {
+        // A team without a head repeats the last, since all lanes of a warp must shuffle.
+        let head = min(round * (THREADS / team) + UNIT_POS as usize / team, heads - 1) * length;
+        let mut sum = 0.0f32;
+        #[unroll]
+        for turn in 0..comptime![length.div_ceil(team)] {
+            let i = turn * team + member;
+            if i < length {
+                sum += squares(loaded::<I, E, N>(x, weight_scales, token, first, head + i));
             }
         }
-        output[row * heads * length + head + i] = Vector::cast_from(y);
+        #[unroll]
+        for bit in 0..comptime![team.ilog2()] {
+            sum += plane_shuffle_xor(sum, comptime![1u32 << bit]);
+        }
+        let scale = 1.0f32 / (sum / (length * width) as f32 + eps).sqrt();
+
+        #[unroll]
+        for turn in 0..comptime![length.div_ceil(team)] {
+            let i = turn * team + member;
+            if i < length {
+                let k = if is_adjacent { i } else { (i + length / 2) % length };
+                let own = loaded::<I, E, N>(x, weight_scales, token, first, head + i);
+                let other = loaded::<I, E, N>(x, weight_scales, token, first, head + k);
+                let own = normalised(own, scale, weight[i]);
+                let other = normalised(other, scale, weight[k]);
+                output[row * heads * length + head + i] =
+                    turned(own, other, cos, sin, angles, i, k, is_adjacent);
+            }
+        }
     }
+}
+
+/// Turns vector `i` of a head. Unless pairs are adjacent, their other halves are `other`, which is vector `k`.
+#[cube]
+fn turned<E: Float, N: Size>(
+    own: Vector<E, N>,
+    other: Vector<E, N>,
+    cos: &Array<f32>,
+    sin: &Array<f32>,
+    angles: usize,
+    i: usize,
+    k: usize,
+    #[comptime] is_adjacent: bool,
+) -> Vector<E, N> {
+    let (own, other) = (Vector::<f32, N>::cast_from(own), Vector::<f32, N>::cast_from(other));
+    let width = own.size().comptime();
+    let mut y = own;
+    if is_adjacent {
+        #[unroll]
+        for j in 0..width / 2 {
+            let (a, b, at) = (own[2 * j], own[2 * j + 1], angles + i * (width / 2) + j);
+            y[2 * j] = a * cos[at] - b * sin[at];
+            y[2 * j + 1] = a * sin[at] + b * cos[at];
+        }
+    } else {
+        let sign = select(i < k, -1.0f32, 1.0f32);
+        #[unroll]
+        for j in 0..width {
+            let at = angles + i.min(k) * width + j;
+            y[j] = own[j] * cos[at] + sign * other[j] * sin[at];
+        }
+    }
+    Vector::cast_from(y)
 }
 
 /// Writes what sums stand for to the first columns of their rows of `output`, which are `pitch` values apart.
@@ -342,20 +379,45 @@ fn silu_kernel<E: Float, N: Size>(
     }
 }
 
-/// This warp's number among all.
-#[cube]
-pub(super) fn warp() -> usize {
-    CUBE_POS_X as usize * WARPS + UNIT_POS_Y as usize
-}
-
 /// This thread's number among all.
 #[cube]
 pub(super) fn thread() -> usize {
-    warp() * LANES + UNIT_POS_X as usize
+    CUBE_POS_X as usize * THREADS + UNIT_POS as usize
 }
 
-/// SiLU.
+/// Returns the value of each warp of the block to all its threads.
 #[cube]
+fn of_warps<T: Numeric>(own: T) -> SharedMemory<T> {
+    let mut all = SharedMemory::<T>::new(WARPS);
+    if UNIT_POS_X == 0 {
+        all[UNIT_POS_Y as usize] = own;
+    }
+    sync_cube();
+    all
+}
+
+#[cube]
+pub(super) fn block_sum(own: f32) -> f32 {
+    let (all, mut sum) = (of_warps::<f32>(plane_sum(own)), 0.0f32);
+    #[unroll]
+    for warp in 0..WARPS {
+        sum += all[warp];
+    }
+    sum
+}
+
+#[cube]
+pub(super) fn block_max<T: Numeric>(own: T) -> T {
+    let (all, mut most) = (of_warps::<T>(plane_max(own)), own);
+    #[unroll]
+    for warp in 0..WARPS {
+        most = max(most, all[warp]);
+    }
+    most
+}
+
+/// SiLU, by the GPU's approximate instructions, whose error is far below a rounding to BF16.
+#[cube(fast_math = FastMath::all())]
 pub(super) fn activated<E: Float, N: Size>(x: Vector<E, N>) -> Vector<E, N> {
     let x = Vector::<f32, N>::cast_from(x);
     Vector::cast_from(x / (Vector::new(1.0f32) + (x * Vector::new(-1.0f32)).exp()))
@@ -391,27 +453,35 @@ pub(super) fn loaded<I: Numeric, E: Float, N: Size>(
     }
 }
 
-/// `1 / sqrt(mean(x²) + eps)` of `length` vectors of a token from `column` on, by the whole warp.
+/// `1 / sqrt(mean(x²) + eps)` of the `length` vectors of a token, by the whole block.
 #[cube]
 pub(super) fn inverse_rms<I: Numeric, E: Float, N: Size>(
     x: &Array<Vector<I, N>>,
     weight_scales: &ComptimeOption<Array<Vector<f32, N>>>,
     token: f32,
     first: usize,
-    column: usize,
-    length: usize,
     eps: f32,
+    #[comptime] length: usize,
 ) -> f32 {
-    let mut squares = 0.0f32;
-    for i in range_stepped(UNIT_POS_X as usize, length, LANES) {
-        let values = loaded::<I, E, N>(x, weight_scales, token, first, column + i);
-        let values = Vector::<f32, N>::cast_from(values);
-        #[unroll]
-        for j in 0..values.size() {
-            squares += values[j] * values[j];
-        }
+    let mut sum = 0.0f32;
+    #[unroll]
+    for round in 0..comptime![length.div_ceil(THREADS)] {
+        // Loaded in any case, so that no branch keeps the loads of all rounds from starting together.
+        let i = round * THREADS + UNIT_POS as usize;
+        let values = loaded::<I, E, N>(x, weight_scales, token, first, min(i, length - 1));
+        sum += select(i < length, squares(values), 0.0f32);
     }
-    1.0f32 / (plane_sum(squares) / (length * x.vector_size()) as f32 + eps).sqrt()
+    1.0f32 / (block_sum(sum) / (length * x.vector_size()) as f32 + eps).sqrt()
+}
+
+#[cube]
+pub(super) fn squares<E: Float, N: Size>(values: Vector<E, N>) -> f32 {
+    let (values, mut sum) = (Vector::<f32, N>::cast_from(values), 0.0f32);
+    #[unroll]
+    for j in 0..values.size() {
+        sum += values[j] * values[j];
+    }
+    sum
 }
 
 #[cube]

@@ -3,14 +3,15 @@
 //! A block takes one token and keeps it in registers, because its scale is known only at the end. A
 //! lane holds eight neighbouring values, so a warp holds a whole group of the rotation.
 
-use burn_cubecl::ops::numeric::empty_device_contiguous_dtype;
 use burn_cuda::Cuda;
 use burn_tensor::{DType, Tensor};
 use cubecl::prelude::*;
 use half::bf16;
 
-use super::super::rows::{Input, activated, inverse_rms, loaded, normalised, token_scale};
-use super::super::{BLOCK, LANES, Raw, THREADS, WARPS, array};
+use super::super::rows::{
+    Input, activated, block_max, inverse_rms, loaded, normalised, token_scale,
+};
+use super::super::{BLOCK, LANES, Raw, THREADS, array, empty_beside};
 use super::TOKENS_STEP;
 use crate::kernels::fused::RowNorm;
 use crate::weights::int8::{GROUP_MAX, MAGNITUDE_MIN, norm};
@@ -30,12 +31,8 @@ pub(super) struct Quantized {
 
 impl Quantized {
     pub(super) fn empty(beside: &Raw, [tokens, d_in]: [usize; 2]) -> Self {
-        let Raw { client, device, .. } = beside;
-        let empty = |shape: &[usize], dtype| {
-            empty_device_contiguous_dtype(client.clone(), device.clone(), shape.into(), dtype)
-        };
-        let values = empty(&[tokens.next_multiple_of(TOKENS_STEP), d_in], DType::I8);
-        Self { values, scales: empty(&[tokens], DType::F32), tokens }
+        let values = empty_beside(beside, [tokens.next_multiple_of(TOKENS_STEP), d_in], DType::I8);
+        Self { values, scales: empty_beside(beside, [tokens], DType::F32), tokens }
     }
 
     /// Quantises the tokens of `x`, after a norm if one is given.
@@ -66,11 +63,10 @@ impl Quantized {
             self.scales.clone().into_array_arg(),
             x.rows.start,
             x.pitch / WIDTH,
-            length,
             item_tokens,
             before.map_or(0.0, |norm| norm.eps as f32),
             norm(group) / 127.0,
-            length.div_ceil(THREADS),
+            length,
             group.ilog2() as usize / 2,
             options[0],
             options,
@@ -79,7 +75,7 @@ impl Quantized {
     }
 }
 
-/// A row of the output has `length` vectors, of which each thread takes up to `rounds`.
+/// A row of the output has `length` vectors.
 #[cube(launch)]
 fn quantize_kernel<I: Numeric, N: Size>(
     x: &Array<Vector<I, N>>,
@@ -91,11 +87,10 @@ fn quantize_kernel<I: Numeric, N: Size>(
     scales: &mut Array<f32>,
     first_row: usize,
     pitch: usize,
-    length: usize,
     item_tokens: usize,
     eps: f32,
     step: f32,
-    #[comptime] rounds: usize,
+    #[comptime] length: usize,
     #[comptime] levels: usize,
     #[comptime] is_gated: bool,
     // CubeCL's cache on disk does not see which options are given.
@@ -103,13 +98,12 @@ fn quantize_kernel<I: Numeric, N: Size>(
     #[define(I)] _dtype: StorageType,
 ) {
     let (row, first) = (first_row + CUBE_POS_X as usize, CUBE_POS_X as usize * pitch);
-    let (own, token) =
-        (UNIT_POS_Y as usize * LANES + UNIT_POS_X as usize, token_scale(token_scales, row));
+    let (own, token) = (UNIT_POS as usize, token_scale(token_scales, row));
+    let rounds = comptime![length.div_ceil(THREADS)];
     let mut inverse = 0.0f32;
     #[comptime]
     if let ComptimeOption::Some(_) = weight {
-        // By each warp, in the order of the plain norm; three of them read from the L1 cache.
-        inverse = inverse_rms::<I, bf16, N>(x, weight_scales, token, first, 0, length, eps);
+        inverse = inverse_rms::<I, bf16, N>(x, weight_scales, token, first, eps, length);
     }
     let (mut held, mut most) = (Sequence::<Vector<f32, N>>::new(), 0u32);
     #[unroll]
@@ -134,7 +128,7 @@ fn quantize_kernel<I: Numeric, N: Size>(
         most = max(most, magnitude(mixed));
         held.push(mixed);
     }
-    let most = f32::reinterpret(block_max(most));
+    let most = f32::reinterpret(block_max::<u32>(most));
     let to_bytes = Vector::new(select(most < MAGNITUDE_MIN, 0.0f32, 127.0f32 / most));
     #[unroll]
     for round in 0..rounds {
@@ -185,18 +179,4 @@ fn partner<N: Size>(values: Vector<f32, N>, #[comptime] bit: usize) -> Vector<f3
         }
     }
     others
-}
-
-#[cube]
-fn block_max(own: u32) -> u32 {
-    let (mut of_warps, mut most) = (SharedMemory::<u32>::new(WARPS), plane_max(own));
-    if UNIT_POS_X == 0 {
-        of_warps[UNIT_POS_Y as usize] = most;
-    }
-    sync_cube();
-    #[unroll]
-    for warp in 0..WARPS {
-        most = max(most, of_warps[warp]);
-    }
-    most
 }
