@@ -224,7 +224,7 @@ struct ModelFlags {
     /// Whether the model is Turbo or the base model: auto, turbo or base (engine.variant).
     #[arg(long, value_name = "NAME")]
     variant: Option<String>,
-    /// How weights are stored in memory: auto, f32, bf16, q8_0, int8 or int8-fp8 (engine.precision).
+    /// How weights are stored in memory: auto, f32, bf16, q8_0 or int8 (engine.precision).
     #[arg(long, value_name = "TYPE")]
     precision: Option<String>,
     /// Compute backend: auto, cpu or cuda (engine.backend).
@@ -358,7 +358,7 @@ pub(crate) struct Engine {
     /// The variant that is recorded with that version.
     #[arg(long, hide = true, env = STORED_VARIANT)]
     pub(crate) stored_variant: Option<Variant>,
-    /// How weights are stored in memory: auto, f32, bf16, q8_0, int8 or int8-fp8.
+    /// How weights are stored in memory: auto, f32, bf16, q8_0 or int8.
     #[arg(long, value_name = "TYPE", default_value = "auto")]
     pub(crate) precision: PrecisionChoice,
     /// Compute backend: auto, cpu or cuda.

@@ -192,9 +192,7 @@ fn model_arguments(config: &Config) -> Vec<OsString> {
     let set = paths.into_iter().filter(|(_, path)| !path.as_os_str().is_empty());
     let paths = set.flat_map(|(flag, path)| [OsString::from(flag), OsString::from(path)]);
     let variant = config.variant.into_iter().flat_map(|variant| ["--variant", variant]);
-    paths
-        .chain(variant.chain(["--precision", config.engine.precision.as_str()]).map(OsString::from))
-        .collect()
+    paths.chain(variant.chain(["--precision", config.precision()]).map(OsString::from)).collect()
 }
 
 #[cfg(test)]

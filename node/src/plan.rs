@@ -87,7 +87,7 @@ pub(crate) fn run(arguments: &Plan) -> Result<ExitCode> {
 
 fn locate_and_estimate(config: &Config, backend: Backend) -> Result<(ModelSource, Estimate)> {
     download::log_to_stderr();
-    let precision = config.engine.precision.as_str().parse().map_err(Error::msg)?;
+    let precision = config.precision().parse().map_err(Error::msg)?;
     let variant = config.variant.map(str::parse).transpose().map_err(Error::msg)?;
     let settings = load_settings(backend, config.engine.text_encoder);
     startup::check_device(&settings)?;

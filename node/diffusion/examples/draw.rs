@@ -64,7 +64,7 @@ struct Arguments {
     /// auto, cpu or cuda.
     #[arg(long, default_value = "auto")]
     backend: BackendChoice,
-    /// auto, f32, bf16, q8_0, int8 or int8-fp8.
+    /// auto, f32, bf16, q8_0 or int8.
     #[arg(long, default_value = "auto")]
     precision: PrecisionChoice,
     /// Where the text encoder lives, device or host; left out, on the host where it fits.

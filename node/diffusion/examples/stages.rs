@@ -24,7 +24,7 @@ const WARM_UP_EDGE: u32 = 64;
 struct Arguments {
     /// The model's directory or file.
     model: PathBuf,
-    /// auto, f32, bf16, q8_0, int8 or int8-fp8.
+    /// auto, f32, bf16, q8_0 or int8.
     precision: PrecisionChoice,
     /// The prompt.
     prompt: String,

@@ -248,7 +248,7 @@ pub struct LoadSettings {
 pub struct Estimate {
     /// Whether it would be loaded onto a GPU.
     pub is_gpu: bool,
-    /// The precision that would be used: `f32`, `bf16`, `q8_0`, `int8` or `int8-fp8`.
+    /// The precision that would be used: `f32`, `bf16`, `q8_0` or `int8`.
     pub precision: String,
     /// The peak on the device, with one image of the default size.
     pub engine_bytes: u64,
@@ -316,31 +316,7 @@ impl Device {
         true
     }
 
-    /// Checks its attention in FP8, and warns if it has none.
-    fn passes_fp8_check(&self) -> bool {
-        let checked: Result<(), String> = match self {
-            Self::Cpu => Err("it needs a Hopper GPU".into()),
-            #[cfg(feature = "cuda")]
-            Self::Gpu(card) => card.check_fp8_attention(),
-        };
-        let warn = |reason: &String| {
-            tracing::warn!(reason, "this device cannot attend in FP8; only products are in 8 bits");
-        };
-        checked.inspect_err(warn).is_ok()
-    }
-
     fn setup(
-        &self,
-        settings: &LoadSettings,
-        asked: PrecisionChoice,
-        source: &ModelSource,
-    ) -> Result<Setup, LoadError> {
-        let mut setup = self.plan(settings, asked, source)?;
-        setup.formats.attends_in_fp8 = setup.formats.attends_in_fp8 && self.passes_fp8_check();
-        Ok(setup)
-    }
-
-    fn plan(
         &self,
         settings: &LoadSettings,
         asked: PrecisionChoice,
@@ -357,7 +333,8 @@ impl Device {
         let setup = plan(gpu, asked);
 
         // The check compiles kernels, so it runs only where INT8 would be used.
-        let wants_int8 = setup.as_ref().map_or(asked, |it| it.formats.choice()).is_int8();
+        let wants_int8 =
+            setup.as_ref().map_or(asked, |it| it.formats.main.choice()) == PrecisionChoice::Int8;
         if wants_int8 && !self.passes_int8_check() {
             return Ok(plan(Gpu { has_int8: false, ..gpu }, PrecisionChoice::Auto)?);
         }
@@ -443,7 +420,7 @@ impl AnyPipeline {
     ) -> Result<Self, LoadError> {
         let device = Device::choose(settings.backend)?;
         let setup = device.setup(settings, precision, source)?;
-        let backend = setup.formats.choice();
+        let backend = setup.formats.main.choice();
         let is_packed = setup.formats.main.storage != Storage::Dense;
         match device {
             Device::Cpu => {
@@ -478,7 +455,7 @@ impl AnyPipeline {
         let engine_bytes = setup.plan.device_bytes();
         Ok(Estimate {
             is_gpu: gpu_bytes.is_some(),
-            precision: setup.formats.choice().to_string(),
+            precision: setup.formats.main.choice().to_string(),
             engine_bytes,
             host_bytes: gpu_bytes.map_or(engine_bytes, |_| setup.host_bytes()),
             available_bytes: gpu_bytes.or(settings.memory_bytes).or(free),

@@ -152,8 +152,7 @@ impl<B: Kernels> Pipeline<B> {
             .stored_as(self.storage)
             .quantized_to(self.control_encoding.clone());
         let architecture = recognize::check(&mut weights, &self.config.transformer)?;
-        let mut weights = weights.in_int8(self.int8);
-        weights.attends_in_fp8 = self.attends_in_fp8;
+        let weights = weights.in_int8(self.int8);
         let bytes = self.weight_bytes(weights.layout().to_vec(), &|one| weights.keepable(one));
         // A packed model has the GPU's buffer for widened layers in its plan already.
         let has_buffer = self.storage == Storage::Q8_0 || self.control_encoding.is_some();

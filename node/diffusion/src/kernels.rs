@@ -19,9 +19,6 @@ pub(crate) mod window;
 use burn_tensor::backend::Backend;
 use burn_tensor::{Tensor, TensorData};
 
-#[cfg(feature = "cuda")]
-#[doc(hidden)]
-pub use self::cuda::hopper::hopper_ptx;
 use self::fused::Fused;
 use self::pixels::Flaw;
 use self::window::{Norm, Window};
@@ -176,11 +173,6 @@ pub trait Kernels: Backend {
     /// # Shapes
     /// - x: `[rows, in]`; output: `[rows, out]`
     fn project(x: Tensor<Self, 2>, weight: &Self::Matrix) -> Tensor<Self, 2>;
-
-    /// x → [`Self::project`] → [`Self::swiglu`]
-    fn project_gated(x: Tensor<Self, 2>, weight: &Self::Matrix) -> Tensor<Self, 2> {
-        Self::swiglu(Self::project(x, weight))
-    }
 
     /// `left · right`, as this backend's attention multiplies where it has no fused kernel.
     fn matmul(left: Tensor<Self, 2>, right: Tensor<Self, 2>) -> Tensor<Self, 2> {
@@ -363,12 +355,6 @@ pub trait Kernels: Backend {
         [q, k, v]: [Tensor<Self, 4>; 3],
         mask: &Mask,
     ) -> Tensor<Self, 3> {
-        Self::attend(q, k, v, mask)
-    }
-
-    /// As [`Self::attend`], with q, k, v and the shares in FP8. Only for a device that passed the check of that.
-    #[doc(hidden)]
-    fn attend_in_fp8([q, k, v]: [Tensor<Self, 4>; 3], mask: &Mask) -> Tensor<Self, 3> {
         Self::attend(q, k, v, mask)
     }
 

@@ -134,14 +134,6 @@ impl<B: Kernels> Linear<B> {
         y.reshape(dims)
     }
 
-    /// x → the layer → [`Kernels::swiglu`]
-    pub(crate) fn forward_gated(&self, x: Tensor<B, 3>) -> Tensor<B, 3> {
-        let (Some(weight), [batch, tokens, _]) = (self.bare(), x.dims()) else {
-            return B::swiglu(self.forward(x));
-        };
-        B::project_gated(x.flatten(0, 1), weight).reshape([batch, tokens, self.parts[0].widths[1]])
-    }
-
     /// x → `x Wᵀ`, for the weight as the LoRAs have changed it.
     pub(crate) fn without_bias(&self, x: &Tensor<B, 2>) -> Tensor<B, 2> {
         self.add_changes(x, self.project(x))

@@ -130,18 +130,32 @@ impl<B: Kernels> Pipeline<B> {
         let format @ Format { precision, storage, int8 } = formats.main;
 
         // All headers are judged before the first tensor: what is missing shows at once.
-        let places =
-            open_text_encoder(source, device, formats, plan.placement, &layout.text_encoder)?;
+        let (text_format, text) = (formats.text_encoder, &layout.text_encoder);
+        let is_on_host = plan.placement == Placement::Host;
+        let is_on_cpu = is_on_host && !B::can_stream();
+        // The CPU's kernels for packed weights take activations in F32.
+        let on_cpu = if storage == Storage::Dense {
+            text_format
+        } else {
+            Format { precision: Precision::F32, ..text_format }
+        };
+        let at_device = (!is_on_cpu)
+            .then(|| open::<B>(source, "text_encoder", device, text_format, text))
+            .transpose()?
+            .map(|weights| if is_on_host { weights.on_host() } else { weights });
+        let at_host = is_on_cpu
+            .then(|| open::<Flex>(source, "text_encoder", &FlexDevice, on_cpu, text))
+            .transpose()?;
         let mut transformer_weights =
             open::<B>(source, "transformer", device, format, &layout.transformer)?
                 .with_layers_on_host(setup.streamed_layers);
-        transformer_weights.attends_in_fp8 = formats.attends_in_fp8;
         let mut vae_weights = open::<B>(source, "vae", device, format, &layout.vae)?;
         let typical = typical_matrix(&layout.transformer, &config.transformer);
         let control_encoding =
             typical.and_then(|one| encoding_beside(transformer_weights.keepable(one)));
 
         let mut files = Vec::new();
+        let places = (at_device, at_host);
         let text_encoder =
             read_text_encoder(places, &config.text_encoder, device, digests, watch, &mut files)?;
         files.extend(transformer_weights.stream_with(digests, watch)?);
@@ -168,7 +182,6 @@ impl<B: Kernels> Pipeline<B> {
             lora_bytes: 0,
             storage,
             int8,
-            attends_in_fp8: formats.attends_in_fp8,
             control_encoding,
             controlnets: Vec::new(),
             device: device.clone(),
@@ -179,32 +192,9 @@ impl<B: Kernels> Pipeline<B> {
     }
 }
 
-/// The text encoder's weights, for the device or for the CPU.
-type Places<B> = (Option<Weights<B>>, Option<Weights<Flex>>);
-
-fn open_text_encoder<B: Kernels>(
-    source: &ModelSource,
-    device: &B::Device,
-    formats: Formats,
-    placement: Placement,
-    wanted: &[Wanted],
-) -> Result<Places<B>, WeightsError> {
-    let (mut format, is_on_host) = (formats.text_encoder, placement == Placement::Host);
-    if !is_on_host || B::can_stream() {
-        let weights = open::<B>(source, "text_encoder", device, format, wanted)?;
-        return Ok((Some(if is_on_host { weights.on_host() } else { weights }), None));
-    }
-
-    // The CPU's kernels for packed weights take activations in F32.
-    if formats.main.storage != Storage::Dense {
-        format.precision = Precision::F32;
-    }
-    Ok((None, Some(open(source, "text_encoder", &FlexDevice, format, wanted)?)))
-}
-
 /// Reads the text encoder, whose weights were opened for the device or for the CPU.
 fn read_text_encoder<B: Kernels>(
-    places: Places<B>,
+    places: (Option<Weights<B>>, Option<Weights<Flex>>),
     config: &TextEncoderConfig,
     device: &B::Device,
     digests: Digests,
@@ -227,7 +217,7 @@ fn read_text_encoder<B: Kernels>(
 fn announce(setup: &Setup) {
     let plan = &setup.plan;
     tracing::info!(
-        precision = %setup.formats.choice(),
+        precision = %setup.formats.main.choice(),
         device_bytes = plan.device_bytes(),
         host_bytes = setup.host_bytes(),
         work_bytes_max = setup.work_bytes_max,
@@ -237,7 +227,7 @@ fn announce(setup: &Setup) {
         "memory plan"
     );
 
-    let Formats { main, text_encoder, .. } = setup.formats;
+    let Formats { main, text_encoder } = setup.formats;
     if let Some(wider) = setup.passed_over.filter(|wider| *wider != main.choice()) {
         tracing::warn!(
             "the weights fit in {wider}, but would leave too little memory for jobs, so the \

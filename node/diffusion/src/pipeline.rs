@@ -98,8 +98,6 @@ pub struct Pipeline<B: Kernels> {
     pub(crate) storage: Storage,
     /// Which matrices multiply in INT8, also in ControlNets.
     pub(crate) int8: Int8Layers,
-    /// Whether blocks attend in FP8, also in ControlNets.
-    pub(crate) attends_in_fp8: bool,
     /// Whether layers of the streamed text encoder stay on the device; see `residence`.
     pub(crate) keeps_text_layers: bool,
     pub(crate) streamed_layers: StreamedLayers,

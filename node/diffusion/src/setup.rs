@@ -113,7 +113,7 @@ impl Setup {
         use PrecisionChoice::{Auto, Bf16, F32, Q8_0};
 
         let available = settings.memory_bytes.or(free).unwrap_or(u64::MAX / 2);
-        let uniform = |choice| Formats::of(choice, Precision::F32);
+        let uniform = |choice| Formats::uniform(Format::of(choice, Precision::F32));
         let fit = |formats: Formats| {
             let (weights, place) = (survey.bytes(formats), Some(Placement::Device));
             MemoryPlan::fit_weights(survey.config, &weights, Precision::F32, place, available)
@@ -162,7 +162,6 @@ fn auto_int8(survey: &Survey, precision: Precision) -> Formats {
     Formats {
         main: Format { precision, storage: Storage::Narrow, int8: Int8Layers::AsStored },
         text_encoder: Format { precision, storage: text_encoder, int8: Int8Layers::None },
-        attends_in_fp8: false,
     }
 }
 

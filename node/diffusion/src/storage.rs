@@ -30,27 +30,15 @@ pub enum PrecisionChoice {
     /// The blocks' weights and their inputs in rotated INT8, whatever the files hold; the other
     /// weights as `Bf16`. A GPU that fails the check of these products uses `Auto`, with a warning.
     Int8,
-    /// As `Int8`, with attention in FP8 and the text encoder as `Bf16`. Only a Hopper GPU has that
-    /// attention; other devices keep their own, with a warning.
-    Int8Fp8,
-}
-
-impl PrecisionChoice {
-    /// Whether it multiplies in INT8.
-    pub(crate) fn is_int8(self) -> bool {
-        matches!(self, Self::Int8 | Self::Int8Fp8)
-    }
 }
 
 impl FromStr for PrecisionChoice {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let all = [Self::Auto, Self::F32, Self::Bf16, Self::Q8_0, Self::Int8, Self::Int8Fp8];
+        let all = [Self::Auto, Self::F32, Self::Bf16, Self::Q8_0, Self::Int8];
         let found = all.into_iter().find(|known| known.to_string().eq_ignore_ascii_case(text));
-        found.ok_or_else(|| {
-            format!("precision is {text}, expected auto, f32, bf16, q8_0, int8 or int8-fp8")
-        })
+        found.ok_or_else(|| format!("precision is {text}, expected auto, f32, bf16, q8_0 or int8"))
     }
 }
 
@@ -62,7 +50,6 @@ impl fmt::Display for PrecisionChoice {
             Self::Bf16 => "bf16",
             Self::Q8_0 => "q8_0",
             Self::Int8 => "int8",
-            Self::Int8Fp8 => "int8-fp8",
         })
     }
 }
@@ -105,7 +92,7 @@ impl Format {
             PrecisionChoice::Q8_0 => (precision, Storage::Q8_0),
             _ => (precision, Storage::Narrow),
         };
-        let int8 = if choice.is_int8() { Int8Layers::All } else { Int8Layers::None };
+        let int8 = if choice == PrecisionChoice::Int8 { Int8Layers::All } else { Int8Layers::None };
         Self { precision, storage, int8 }
     }
 
@@ -130,34 +117,17 @@ pub(crate) struct Formats {
     /// That of the transformer, its ControlNets and the VAE.
     pub(crate) main: Format,
     pub(crate) text_encoder: Format,
-    /// Whether the transformer and its ControlNets attend in FP8.
-    pub(crate) attends_in_fp8: bool,
 }
 
 impl Formats {
     pub(crate) fn uniform(format: Format) -> Self {
-        Self { main: format, text_encoder: format, attends_in_fp8: false }
-    }
-
-    /// As [`Format::of`].
-    pub(crate) fn of(choice: PrecisionChoice, precision: Precision) -> Self {
-        let main = Format::of(choice, precision);
-        if choice != PrecisionChoice::Int8Fp8 {
-            return Self::uniform(main);
-        }
-        let text_encoder = Format::of(PrecisionChoice::Bf16, precision);
-        Self { main, text_encoder, attends_in_fp8: true }
-    }
-
-    /// As [`Format::choice`].
-    pub(crate) fn choice(self) -> PrecisionChoice {
-        if self.attends_in_fp8 { PrecisionChoice::Int8Fp8 } else { self.main.choice() }
+        Self { main: format, text_encoder: format }
     }
 
     /// Returns what the determinism class must say beside the precision's name.
     pub(crate) fn class_suffix(self) -> String {
-        let Self { main, text_encoder, attends_in_fp8 } = self;
-        if text_encoder == main || attends_in_fp8 {
+        let Self { main, text_encoder } = self;
+        if text_encoder == main {
             String::new()
         } else {
             format!("-text-{}", text_encoder.choice())

@@ -20,7 +20,6 @@
 //! `src/zimage/transformer.py`.
 
 mod adaptable;
-mod attention;
 pub(crate) mod control;
 mod fused;
 mod rope;
@@ -28,16 +27,18 @@ mod rope;
 use burn_tensor::backend::Backend;
 use burn_tensor::{DType, Tensor, TensorData};
 
-use self::attention::Attention;
 use self::rope::RopeEmbedder;
 use crate::config::TransformerConfig;
-use crate::kernels::{Kernels, Mask, Rope};
+use crate::kernels::{Kernels, Mask, Pairs, Rope};
 use crate::layers::{Linear, Parameter, RmsNorm};
 use crate::tap::Tap;
 use crate::weights::{Weights, WeightsError};
 
 /// Image and caption are each padded to a multiple of this many tokens.
 pub const SEQ_MULTI_OF: usize = 32;
+
+/// Epsilon of the query and key norms; fixed in the reference, whatever `norm_eps` says.
+const QK_NORM_EPS: f64 = 1e-5;
 
 /// Epsilon of the final layer norm; not that of the block norms.
 const FINAL_NORM_EPS: f64 = 1e-6;
@@ -595,6 +596,43 @@ impl<B: Kernels> ZImageTransformerBlock<B> {
     }
 }
 
+/// Multi-head attention with normalised queries and keys.
+#[derive(Debug)]
+struct Attention<B: Kernels> {
+    /// `to_q`, `to_k` and `to_v`.
+    to_qkv: Linear<B>,
+    to_out_0: Linear<B>,
+    norm_q: RmsNorm<B>,
+    norm_k: RmsNorm<B>,
+    head_dim: usize,
+}
+
+impl<B: Kernels> Attention<B> {
+    fn load(
+        weights: &mut Weights<B>,
+        name: &str,
+        config: &TransformerConfig,
+    ) -> Result<Self, WeightsError> {
+        let (dim, head_dim) = (config.dim, config.head_dim());
+        let qkv = ["to_q", "to_k", "to_v"].map(|part| (format!("{name}.{part}"), dim));
+        let to_qkv = Linear::load_fused(weights, dim, qkv, false)?;
+        let to_out_0 = Linear::load(weights, &format!("{name}.to_out.0"), [dim, dim], false)?;
+        let mut norm =
+            |part: &str| RmsNorm::load(weights, &format!("{name}.{part}"), head_dim, QK_NORM_EPS);
+        let (norm_q, norm_k) = (norm("norm_q")?, norm("norm_k")?);
+        Ok(Self { to_qkv, to_out_0, norm_q, norm_k, head_dim })
+    }
+
+    /// # Shapes
+    /// - x, output: `[batch, tokens, dim]`
+    fn forward(&self, x: Tensor<B, 3>, rope: &Rope<B>, mask: &Mask) -> Tensor<B, 3> {
+        let [q, k, v] = self.to_qkv.forward_heads(x, self.head_dim);
+        let q = self.norm_q.forward_rotated(q, rope, Pairs::Adjacent);
+        let k = self.norm_k.forward_rotated(k, rope, Pairs::Adjacent);
+        self.to_out_0.forward(self.to_qkv.attend([q, k, v], mask))
+    }
+}
+
 /// The gated feed-forward layer.
 #[derive(Debug)]
 struct FeedForward<B: Kernels> {
@@ -619,7 +657,7 @@ impl<B: Kernels> FeedForward<B> {
 
     /// x → `w2(silu(w1 x) · w3 x)`
     fn forward(&self, x: Tensor<B, 3>, tap: &mut Tap) -> Tensor<B, 3> {
-        let hidden = self.w13.forward_gated(x);
+        let hidden = B::swiglu(self.w13.forward(x));
         tap.see(|| "layers.0.feed_forward.hidden".into(), &hidden);
         self.w2.forward(hidden)
     }

@@ -319,8 +319,6 @@ pub struct Weights<B: Kernels> {
     quantized: Option<Encoding>,
     /// The matrices that are multiplied in INT8, each with its group size.
     groups: BTreeMap<String, usize>,
-    /// Whether the blocks that are made of them attend in FP8.
-    pub(crate) attends_in_fp8: bool,
     /// Rotated parts of fused layers that are still incomplete, by their layer and their place in it.
     unjoined: HashMap<String, BTreeMap<usize, PackedMatrix>>,
     /// Whether the matrices stay on the host.
@@ -379,7 +377,6 @@ impl<B: Kernels> Weights<B> {
             storage: Storage::Dense,
             quantized: None,
             groups: BTreeMap::new(),
-            attends_in_fp8: false,
             unjoined: HashMap::new(),
             is_streamed: false,
             streamed_layers: StreamedLayers::default(),

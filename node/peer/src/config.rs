@@ -110,6 +110,8 @@ pub struct Config {
     pub jobs: Jobs,
     /// The processes that own the devices.
     pub engine: EngineSettings,
+    /// Whether `engine.precision` is `int8`, which [`Precision`] cannot express; see [`Self::precision`].
+    pub is_int8: bool,
     /// `engine.variant` if it is `turbo` or `base`; `None` lets the model's files decide.
     pub variant: Option<&'static str>,
     /// The keys of `[engine]` that make its upstream a server of a pool.
@@ -306,10 +308,6 @@ pub enum Precision {
     Bf16,
     /// 8-bit integers in blocks of 32 with a scale.
     Q8_0,
-    /// Rotated 8-bit integers, for the inputs of products too.
-    Int8,
-    /// As [`Self::Int8`] in the transformer, whose attention is in FP8.
-    Int8Fp8,
 }
 
 /// Which backend draws.
@@ -396,6 +394,7 @@ impl Default for Config {
                 checkpoint_steps: 0,
             },
             engine: EngineSettings::defaults(),
+            is_int8: false,
             variant: None,
             pool: PoolKeys::default(),
             shutdown: Shutdown { pause_ms: 0, hold_ms: 20_000 },

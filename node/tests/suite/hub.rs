@@ -259,10 +259,7 @@ fn plan_reports_the_memory_or_why_the_model_cannot_be_loaded() {
         |flags: &[&str], reason| assert_fails(machine.plan(flags).output().unwrap(), reason);
     fails(&["--model", "models/typo"], "models/typo does not exist");
     fails(&["--model", REPOSITORY, "--vae", "ae.sft"], "ae.sft does not exist");
-    fails(
-        &["--model", REPOSITORY, "--precision", "f16"],
-        "expected auto, f32, bf16, q8_0, int8 or int8-fp8",
-    );
+    fails(&["--model", REPOSITORY, "--precision", "f16"], "expected auto, f32, bf16, q8_0 or int8");
     fails(&["--vae", "models"], "engine.model: expected");
     assert_eq!(machine.hub.state().requests.len(), 0);
     fails(&["--model", "modles/typo"], "modles/typo is not a local path");

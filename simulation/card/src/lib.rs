@@ -23,8 +23,6 @@
 //! Once more than 512 MiB and a 56th of its memory are allocated, as for a full-size model, launches are validated but not
 //! run, and memory is only counted.
 //!
-//! It has less shared memory than Hopper, so the engine does not use its `wgmma` kernels here.
-//!
 //! | variable | meaning | default |
 //! |---|---|---|
 //! | `CARD_GIB` | memory in GiB; may have a fraction | 24 |

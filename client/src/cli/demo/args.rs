@@ -36,7 +36,7 @@ pub(crate) struct DemoArgs {
     /// Whether the model is Turbo or the base model: auto, turbo or base [default: auto]
     #[arg(long, env = "ATELIER_ENGINE_VARIANT", value_name = "NAME", hide_env_values = true)]
     pub(crate) variant: Option<String>,
-    /// Precision of the weights in memory: auto, f32, bf16, q8_0, int8 or int8-fp8 [default: auto]
+    /// Precision of the weights in memory: auto, f32, bf16, q8_0 or int8 [default: auto]
     #[arg(long, env = "ATELIER_ENGINE_PRECISION", value_name = "NAME", hide_env_values = true)]
     pub(crate) precision: Option<String>,
     /// Compute backend: auto, cpu or cuda [default: auto]

@@ -6,23 +6,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pixels
-from harness import (
-    NEEDS_GPU,
-    NOT_RUN,
-    PASSED,
-    Harness,
-    Result,
-    Run,
-    block,
-    gpu_bytes,
-    heading,
-    row,
-    verdict,
-)
+from harness import NOT_RUN, Harness, Result, Run, block, gpu_bytes, verdict
 
 PROMPT = "a cat on a blue background"
 # Values of ATELIER_CUDA_WITHOUT, and the tests that cannot pass then: INT8 needs cuBLAS.
-LIBRARIES = {"": [], "hopper": [], "cublas,cudnn,hopper": ["int8::", "streaming::transformer::"]}
+LIBRARIES = {"": [], "cublas,cudnn": ["int8::", "streaming::transformer::"]}
 # The tests that configure the emulator, and those that take it longest.
 EMULATOR_TESTS, SLOW_TESTS = ["startup::"], ["of_the_cpu", "latents"]
 RERUNS_MAX = 3
@@ -52,8 +40,6 @@ def kernels(harness: Harness) -> Result:
     commands = {
         without: [*harness.on_gpu("card-tests"), *(f"--skip={it}" for it in skipped + impossible)]
         for without, impossible in LIBRARIES.items()
-        # The emulator has no kernels for Hopper to leave out.
-        if without != "hopper" or not harness.is_emulated
     }
     runs = with_and_without_libraries(harness, commands)
 
@@ -71,7 +57,7 @@ def kernels(harness: Harness) -> Result:
             failed += 1
             debug(harness, "all", commands[without], without)
 
-    summary = f"{passed} tests passed and {failed} failed, with and without the libraries."
+    summary = f"{passed} tests passed and {failed} failed, with and without cuBLAS and cuDNN."
     return Result(verdict(passed > 0 and all(tests.status == 0 for tests in runs)), summary)
 
 
@@ -106,7 +92,7 @@ def parity(harness: Harness) -> Result:
             harness.note(block("\n".join(others)))
 
     libraries = "with" if harness.is_emulated else "with and without"
-    summary = f"{compared} golden tensors agree, in F32 and BF16, {libraries} the libraries."
+    summary = f"{compared} golden tensors agree, in F32 and BF16, {libraries} cuBLAS and cuDNN."
     return Result(verdict(all(run.status == 0 for run in runs)), summary)
 
 
@@ -139,24 +125,6 @@ def toy_image(harness: Harness) -> Result:
         f" the limit is {DIFFERENCE_MAX}."
     )
     return Result(verdict(holds), summary, images=images)
-
-
-def errors(harness: Harness) -> Result:
-    """Compares the image of each precision that multiplies in 8 bits with that of BF16."""
-    if harness.is_emulated:
-        return NEEDS_GPU
-    harness.note(heading("Model", "Precision", "PSNR against BF16, dB", "Class"))
-    models = {"The toy": (harness.toy, 128), "Full size": (harness.model(), harness.edge // 2)}
-    for name, (model, edge) in models.items():
-        paths = {it: harness.logs / f"{edge}-{it}.png" for it in ("bf16", "int8", "int8-fp8")}
-        for precision, path in paths.items():
-            flags = ["--backend", "cuda", "--precision", precision]
-            told = harness.run(draw(harness, model, path, edge, *flags), variables(harness, ""))
-            engine_class = told.json()["class"]
-            if precision != "bf16":
-                psnr = pixels.psnr(paths["bf16"], path)
-                harness.note(row(name, precision, f"{psnr:.1f}", f"`{engine_class}`"))
-    return Result(PASSED, "The errors are only reported.")
 
 
 def whole_model(harness: Harness) -> Result:
@@ -207,9 +175,9 @@ def check_sanity(harness: Harness, generated: Run, is_generated: bool) -> bool:
     return is_generated or not is_suspect
 
 
-def planned_bytes(generated: Run, line: str) -> float:
+def planned_bytes(generated: Run, row: str) -> float:
     """Reads a row of the memory plan that `draw` prints; 0 if there is none."""
-    found = re.search(rf"^{line}", generated.output, re.MULTILINE)
+    found = re.search(rf"^{row}", generated.output, re.MULTILINE)
     return float(found[1]) * 1e9 if found else 0
 
 

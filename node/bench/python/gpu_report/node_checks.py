@@ -42,10 +42,8 @@ def main_job(harness: Harness, precision: str) -> Result:
         first_start_s = time.perf_counter() - cluster.started_at
         classes = set(cluster.classes())
         harness.note(f"{engines} of three nodes have an engine: `{'`, `'.join(classes)}`.")
-        if precision != "auto" and not all(f"-{precision}/" in it for it in classes):
-            lacks_fp8 = precision == "int8-fp8" and not any("-hopper" in it for it in classes)
-            summary = f"The engines do not compute in {precision.upper()}; their log says why."
-            return Result(NOT_RUN if lacks_fp8 else FAILED, summary)
+        if precision == "int8" and not all("-int8" in it for it in classes):
+            return Result(FAILED, "The engines do not compute in INT8; their log says why.")
 
         expected = cluster.generate(size, **fields)
         runs = {"Worker killed": with_killed_worker(cluster, fields)}

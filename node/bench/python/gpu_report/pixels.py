@@ -3,7 +3,6 @@
 Source: W3C, Portable Network Graphics, "Filtering".
 """
 
-import math
 import struct
 import zlib
 from pathlib import Path
@@ -15,12 +14,6 @@ def mean_difference(first: Path, second: Path) -> float:
     """Returns the mean absolute difference of two images of one size, of 255."""
     differences = [abs(a - b) for a, b in zip(read(first), read(second), strict=True)]
     return sum(differences) / len(differences)
-
-
-def psnr(first: Path, second: Path) -> float:
-    """Returns the peak signal-to-noise ratio between two images of one size, in dB."""
-    squares = [(a - b) ** 2 for a, b in zip(read(first), read(second), strict=True)]
-    return 10 * math.log10(255**2 * len(squares) / sum(squares)) if any(squares) else math.inf
 
 
 def right_half(edge: int) -> bytes:

@@ -63,16 +63,12 @@ PARTS = {
     "compiled": Part(partial(peers.diffusers, mode="compiled"), 900),
     "plain-int8": Part(partial(timings.requests, precision="int8", with_kinds=False), 420),
     "profile-int8": Part(partial(kernel_profile.profile, precision="int8"), 240),
-    "plain-fp8": Part(partial(timings.requests, precision="int8-fp8", with_kinds=False), 420),
-    "profile-fp8": Part(partial(kernel_profile.profile, precision="int8-fp8"), 240),
-    "main-fp8": Part(partial(node_checks.main_job, precision="int8-fp8"), 480),
-    "errors": Part(engine_checks.errors, 300),
 }
 NAMES = list(PARTS)
 SELECTIONS = {
     "default": NAMES[: NAMES.index("plain")],
     "compare": ["plain", "libraries", "eager", "compiled"],
-    "int8": NAMES[NAMES.index("plain-int8") :],
+    "int8": ["plain-int8", "profile-int8"],
 }
 # What the generated model takes on disk, with a cluster's copies of a ControlNet.
 DISK_BYTES = 42 * 10**9

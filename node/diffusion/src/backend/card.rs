@@ -16,8 +16,7 @@ use cubecl::config::{CubeClRuntimeConfig, RuntimeConfig};
 use cubecl::cuda::CudaRuntime;
 use cudarc::driver::result::{device, mem_pool};
 use cudarc::driver::sys::CUdevice_attribute::{
-    CU_DEVICE_ATTRIBUTE_INTEGRATED, CU_DEVICE_ATTRIBUTE_MAX_SHARED_MEMORY_PER_BLOCK_OPTIN,
-    CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT,
+    CU_DEVICE_ATTRIBUTE_INTEGRATED, CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT,
 };
 use cudarc::driver::sys::CUmemPool_attribute::CU_MEMPOOL_ATTR_RELEASE_THRESHOLD;
 use cudarc::driver::{self, CudaContext, DriverError};
@@ -27,7 +26,6 @@ use crate::cuda::probe::Probe;
 use crate::cuda::{self, Cause, Unusable};
 use crate::kernels::Kernels;
 use crate::kernels::cache::KernelCache;
-use crate::kernels::cuda::hopper::{self, Hopper};
 use crate::kernels::cuda::{CACHE, check_int8, libraries};
 use crate::plan::RUNTIME_BYTES;
 use crate::plan::vae::choose_strips;
@@ -108,25 +106,14 @@ impl Card {
     /// Why it cannot compute in INT8.
     pub fn check_int8(&self) -> Result<(), String> {
         static CHECKED: OnceLock<Result<(), String>> = OnceLock::new();
-        CHECKED.get_or_init(|| self.check(check_int8)).clone()
-    }
-
-    /// Checks its attention in FP8 against the host's, once.
-    ///
-    /// # Errors
-    /// Why it cannot attend in FP8.
-    pub fn check_fp8_attention(&self) -> Result<(), String> {
-        static CHECKED: OnceLock<Result<(), String>> = OnceLock::new();
-        CHECKED.get_or_init(|| self.check(libraries::check_fp8_attention)).clone()
-    }
-
-    fn check(&self, check: fn(&CudaDevice, u64) -> Result<(), String>) -> Result<(), String> {
-        // Not within the pass that keeps its kernels, where a panic would end the process.
-        let checked = catch_unwind(AssertUnwindSafe(|| {
-            check(&self.device, self.free_bytes().unwrap_or(u64::MAX))
-        }));
-        <Cuda>::pass(|| <Cuda>::memory_cleanup(&self.device));
-        checked.unwrap_or_else(|_| Err("see the message above".into()))
+        let check = || check_int8(&self.device, self.free_bytes().unwrap_or(u64::MAX));
+        let checked = CHECKED.get_or_init(|| {
+            // Not within the pass that keeps its kernels, where a panic would end the process.
+            let checked = catch_unwind(AssertUnwindSafe(check));
+            <Cuda>::pass(|| <Cuda>::memory_cleanup(&self.device));
+            checked.unwrap_or_else(|_| Err("see the message above".into()))
+        });
+        checked.clone()
     }
 
     fn open() -> Result<Self, Unusable> {
@@ -168,12 +155,7 @@ impl Card {
         };
         let (free_before, total) = memory()?;
         let kind = kind + choose_strips(total);
-        let shared_bytes = context
-            .attribute(CU_DEVICE_ATTRIBUTE_MAX_SHARED_MEMORY_PER_BLOCK_OPTIN)
-            .map_err(refused)?;
-        let is_hopper = capability == (9, 0) && shared_bytes as usize >= hopper::SHARED_BYTES;
-        let hopper = is_hopper.then_some(Hopper { multiprocessors: multiprocessors as u32 });
-        let kind = kind + &libraries::open(&device, hopper, free_before)?;
+        let kind = kind + &libraries::open(&device, free_before)?;
         end_where_cubecl_panics(&device)?;
         // The memory of the libraries' checks must not count as that of other programs.
         <Cuda>::memory_cleanup(&device);

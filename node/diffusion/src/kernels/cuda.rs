@@ -14,8 +14,6 @@
 //! | weights on the host | copied to the GPU before each product, see [`streamed`] | the same |
 //! | what lies between | ours: one pass each, rounded where the reference rounds | |
 //!
-//! On Hopper, attention and products in INT8 are ours too: see [`hopper`].
-//!
 //! Pictures lie with their channels last, as convolutions want them, behind a view that has them second. F32 is for the
 //! parity check: it stays off the tensor cores, which would cut it to TF32.
 
@@ -25,7 +23,6 @@ mod cublas;
 mod cudnn;
 mod fallback;
 mod group_norm;
-pub(crate) mod hopper;
 mod int8;
 pub(crate) mod libraries;
 mod matrix;
@@ -117,11 +114,13 @@ impl Kernels for Cuda {
     }
 
     fn project(x: Tensor<Self, 2>, weight: &Self::Matrix) -> Tensor<Self, 2> {
-        project(x, weight, false)
-    }
-
-    fn project_gated(x: Tensor<Self, 2>, weight: &Self::Matrix) -> Tensor<Self, 2> {
-        project(x, weight, true)
+        let weight = match weight.operand(x.dtype()) {
+            Operand::Float(weight) => weight,
+            Operand::Int8(weight) => return weight.project(x),
+        };
+        let dtype = weight.dtype();
+        // Transposed as a view: the checkpoint is not shuffled in memory.
+        product(x, weight.transpose(), dtype)
     }
 
     fn matmul(left: Tensor<Self, 2>, right: Tensor<Self, 2>) -> Tensor<Self, 2> {
@@ -268,11 +267,7 @@ impl Kernels for Cuda {
         v: Tensor<Self, 4>,
         mask: &Mask,
     ) -> Tensor<Self, 3> {
-        attention::attend([q, k, v], mask, false).flatten(2, 3)
-    }
-
-    fn attend_in_fp8(qkv: [Tensor<Self, 4>; 3], mask: &Mask) -> Tensor<Self, 3> {
-        attention::attend(qkv, mask, true).flatten(2, 3)
+        attention::attend([q, k, v], mask).flatten(2, 3)
     }
 
     fn attention_compiler() -> Option<&'static dyn AttentionCompiler> {
@@ -286,22 +281,6 @@ impl Kernels for Cuda {
     fn swiglu<const D: usize>(x: Tensor<Self, D>) -> Tensor<Self, D> {
         rows::silu(x, true)
     }
-}
-
-/// x → `x Wᵀ`, and SwiGLU where gated
-fn project(x: Tensor<Cuda, 2>, weight: &Matrix, is_gated: bool) -> Tensor<Cuda, 2> {
-    let y = match weight.operand(x.dtype()) {
-        Operand::Int8(weight) => weight.project(x),
-        Operand::Float(weight) => {
-            if let Some(y) = libraries::hopper().and_then(|it| it.project(&x, &weight, is_gated)) {
-                return y;
-            }
-            let dtype = weight.dtype();
-            // Transposed as a view: the checkpoint is not shuffled in memory.
-            product(x, weight.transpose(), dtype)
-        }
-    };
-    if is_gated { rows::silu(y, true) } else { y }
 }
 
 /// Returns some rows of an image with its channels last: a view of them, if they lie together and aligned.

@@ -73,7 +73,7 @@ impl Gpu {
 
         let formats = |choice| match choice {
             Int8 if asked == Auto => auto_int8(survey, Precision::Bf16),
-            _ => Formats::of(choice, Precision::Bf16),
+            _ => Formats::uniform(Format::of(choice, Precision::Bf16)),
         };
         let lean =
             (asked == Auto && resident.contains(&Int8)).then(|| lean_int8(survey, Precision::Bf16));

@@ -25,7 +25,7 @@ impl<B: Kernels> ZImageTransformerBlock<B> {
         let head_norms = [norm_q.times(None), norm_k.times(None)];
         let heads =
             fused.heads(x.clone(), self.attention_norm1.times(scale_msa), qkv, head_norms, rope);
-        let y = self.attention.attend(heads, mask);
+        let y = to_qkv.attend(heads, mask);
         let x = fused.project_onto(y, out, self.attention_norm2.times(gate_msa), x.clone());
         let (before, after) = (self.ffn_norm1.times(scale_mlp), self.ffn_norm2.times(gate_mlp));
         Some(fused.feed_forward(x, before, [up, down], after))

@@ -38,8 +38,7 @@ fn toy(backend: BackendChoice) -> AnyPipeline {
 
 #[test]
 fn a_product_has_the_same_bits_as_on_the_cpu() {
-    // The real widths; groups of 64 and of 16; more tokens than cuBLAS's step, and fewer; several of
-    // Hopper's tiles, with a rest.
+    // The real widths; groups of 64 and of 16; more tokens than cuBLAS's step, and fewer.
     for [tokens, d_in, d_out] in
         [[130, 64, 504], [3, 10_240, 8], [37, 3840, 24], [64, 192, 40], [1, 160, 16]]
     {

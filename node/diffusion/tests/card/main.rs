@@ -2,7 +2,6 @@
 //! with NVIDIA's libraries and without.
 
 mod control;
-mod hopper;
 mod int8;
 mod packed;
 mod plans_at_startup;

@@ -172,14 +172,6 @@ fn falling_back_to_the_cpu_is_logged_with_its_reason() {
 }
 
 #[test]
-fn a_gpu_without_attention_in_fp8_keeps_the_products_and_says_so() {
-    let output = load(&[("PRECISION", "int8-fp8")]);
-    for text in ["cannot attend in FP8", "kernels for Hopper", "/cuda-int8/", "-text-bf16/"] {
-        assert!(output.contains(text), "expected {text} in {output}");
-    }
-}
-
-#[test]
 fn the_checks_of_a_large_gpu_take_its_whole_images() {
     let large = ("CARD_GIB", "79.1");
     check(&[large], &["-large-cublas-1-cudnn-91301 "]);

@@ -91,8 +91,6 @@ fn auto_takes_the_widest_precision_that_fits_a_large_model() {
     assert_eq!(chosen(24, PrecisionChoice::Auto), "q8_0");
     assert_eq!(chosen(16, PrecisionChoice::Auto), "q8_0");
     assert_eq!(chosen(16, PrecisionChoice::Int8), "int8");
-    assert_eq!(chosen(24, PrecisionChoice::Int8Fp8), "int8", "a CPU has no attention in FP8");
-    assert!(chosen(16, PrecisionChoice::Int8Fp8).contains("needs"), "the text encoder stays wide");
     assert!(chosen(8, PrecisionChoice::Auto).contains("smaller GGUF files"));
     assert!(chosen(24, PrecisionChoice::F32).contains("--precision auto"));
 }

@@ -39,16 +39,18 @@ fn three_component_files_replace_the_model() {
     let files =
         [("engine.transformer", "t"), ("engine.text_encoder_file", "e"), ("engine.vae", "v")];
     check("node = 1", &[], &files[..2], &[NO_MODEL]);
-    for (text, precision) in
-        [("q8_0", Precision::Q8_0), ("int8", Precision::Int8), ("int8-fp8", Precision::Int8Fp8)]
-    {
-        let variables = [("ATELIER_ENGINE_PRECISION", text)];
-        let engine = Config::load(&sources("node = 1", &variables, &files)).expect("valid").engine;
-        assert_eq!((engine.precision, engine.missing_path()), (precision, Some(Path::new("t"))));
-    }
+    let precision = [("ATELIER_ENGINE_PRECISION", "q8_0")];
+    let engine = Config::load(&sources("node = 1", &precision, &files)).expect("valid").engine;
+    assert_eq!(engine.precision, Precision::Q8_0);
+    let int8 = [("ATELIER_ENGINE_PRECISION", "int8")];
+    assert_eq!(
+        Config::load(&sources("node = 1", &int8, &files)).expect("valid").precision(),
+        "int8"
+    );
+    assert_eq!(engine.missing_path(), Some(Path::new("t")));
     let of_hub = EngineSettings { model: "owner/name".into(), ..Config::default().engine };
     assert_eq!(of_hub.missing_path(), None);
-    let fault = "engine.precision: expected auto, f32, bf16, q8_0, int8 or int8-fp8, got `f16` (from \
+    let fault = "engine.precision: expected auto, f32, bf16, q8_0 or int8, got `f16` (from \
                  ATELIER_ENGINE_PRECISION)";
     check("node = 1", &[("ATELIER_ENGINE_PRECISION", "f16")], &files, &[fault]);
 }

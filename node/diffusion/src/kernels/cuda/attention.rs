@@ -1,7 +1,7 @@
 //! Attention whose scores stay in registers, in F32: BF16 factors on the tensor cores, and a softmax that goes along.
 //!
 //! A block has [`ROWS`] queries of one head, sixteen for each warp, and lets keys and values pass through shared memory.
-//! It is for what neither cuDNN nor our kernel for Hopper takes. Refused: burn's own flash attention, which narrows every type to F16, where this model overflows.
+//! It is for what cuDNN does not take. Refused: burn's own flash attention, which narrows every type to F16, where this model overflows.
 //!
 //! A *tile* is 16×16 values in the registers of a warp. Lane `l` has four pairs of neighbours of it: pair `p` lies in the
 //! row `l / 4 + 8 (p % 2)`, from the column `2 (l % 4) + 8 (p / 2)` on. Sums and left factors lie alike, so scores become
@@ -36,22 +36,15 @@ type Factors = Vector<bf16, Const<2>>;
 type Sums = Vector<f32, Const<2>>;
 
 /// As [`super::Kernels::attend`]; the output has the shape of `q`.
-pub(super) fn attend(
-    [q, k, v]: [Tensor<Cuda, 4>; 3],
-    mask: &Mask,
-    is_fp8: bool,
-) -> Tensor<Cuda, 4> {
+pub(super) fn attend([q, k, v]: [Tensor<Cuda, 4>; 3], mask: &Mask) -> Tensor<Cuda, 4> {
     let ([_, tokens, _, head_dim], is_causal) = (q.dims(), matches!(mask, Mask::Causal));
     if q.dtype() != DType::BF16 || !fits_tiles(head_dim) {
         return in_parts([q, k, v], mask);
     }
     let cudnn =
         libraries::cudnn_for_attention().filter(|_| suits_cudnn(tokens, head_dim) && !is_causal);
-    let hopper = libraries::hopper().filter(|_| !is_causal);
     by_items([q, k, v], mask, |item| {
-        let has_run = hopper.is_some_and(|hopper| hopper.attend(item, is_fp8))
-            || cudnn.is_some_and(|cudnn| cudnn.attend(item));
-        if !has_run {
+        if !cudnn.is_some_and(|cudnn| cudnn.attend(item)) {
             flash(item, is_causal);
         }
     })

@@ -10,10 +10,9 @@ use burn_tensor::ops::ConvOptions;
 use burn_tensor::{DType, Tensor};
 use half::bf16;
 
-use super::attention::{Item, by_items};
+use super::attention::by_items;
 use super::cublas::Cublas;
 use super::cudnn::Cudnn;
-use super::hopper::Hopper;
 use super::libraries::copy_to_gpu;
 use super::{CHANNELS_SECOND, ConvKind, Mask, Raw, raw, view};
 use crate::noise::{Purpose, normal};
@@ -24,8 +23,6 @@ use crate::weights::Precision;
 
 /// How far a library's value may be from the host's, of that one and a typical one: four roundings to BF16.
 const TOLERANCE: f32 = 4.0 / 256.0;
-/// The same for attention in FP8, whose typical error is a sixth of it.
-const FP8_TOLERANCE: f32 = 0.4;
 /// Results that are compared in each of the three rows.
 const COLUMNS: usize = 8;
 
@@ -114,60 +111,19 @@ impl Operands {
             let weight = view(&self.buffer, SECOND, [d_out, d_in]).transpose();
             let output = cublas.product(&x, &weight, DType::BF16).map(raw);
             let expected = |row, column| self.dot(row * d_in, SECOND + column * d_in, d_in);
-            agree(
-                &format!("a product of {d_in} inputs"),
-                output,
-                [TOKENS, d_out],
-                TOLERANCE,
-                expected,
-            )
+            agree(&format!("a product of {d_in} inputs"), output, [TOKENS, d_out], expected)
         })
     }
 
-    pub(super) fn check_cudnn_attention(&self, cudnn: &Cudnn) -> Result<(), String> {
-        self.check_attention(&ATTENTIONS, TOLERANCE, |item| cudnn.attend(item))
-    }
-
-    /// Each of these kernels takes all shapes, so one is enough.
-    pub(super) fn check_hopper(&self, hopper: Hopper) -> Result<(), String> {
-        Hopper::compile_bf16()?;
-        let [d_in, d_out] = PRODUCTS[2];
-        let factors = [(0, TOKENS), (SECOND, d_out)]
-            .map(|(first, rows)| raw(view(&self.buffer, first, [rows, d_in])));
-        let sum = |row, column| self.dot(row * d_in, SECOND + column * d_in, d_in);
-        let multiply = |is_gated| Some(hopper.multiply(factors.each_ref(), None, is_gated));
-        agree("a product", multiply(false), [TOKENS, d_out], TOLERANCE, sum)?;
-        agree(
-            "a product with SwiGLU",
-            multiply(true),
-            [TOKENS, d_out / 2],
-            TOLERANCE,
-            |row, column| {
-                let gate = sum(row, column);
-                gate / (1.0 + (-gate).exp()) * sum(row, d_out / 2 + column)
-            },
-        )?;
-        self.check_attention(&ATTENTIONS[3..], TOLERANCE, |item| hopper.attend(item, false))
-    }
-
-    pub(super) fn check_fp8_attention(&self, hopper: Hopper) -> Result<(), String> {
-        Hopper::compile_fp8()?;
-        self.check_attention(&ATTENTIONS[3..], FP8_TOLERANCE, |item| hopper.attend(item, true))
-    }
-
-    fn check_attention(
-        &self,
-        shapes: &[[usize; 2]],
-        tolerance: f32,
-        attend: impl Fn(&Item) -> bool,
-    ) -> Result<(), String> {
+    pub(super) fn check_attention(&self, cudnn: &Cudnn) -> Result<(), String> {
         const WIDTH: usize = HEADS * HEAD_DIM;
-        shapes.iter().try_for_each(|&[tokens, keys]| {
+        ATTENTIONS.into_iter().try_for_each(|[tokens, keys]| {
             let heads = |first, heads| view(&self.buffer, first, [1, tokens, heads, HEAD_DIM]);
             // Values stay columns of the fused product; queries and keys come from their norms.
             let v = heads(THIRD, 3 * HEADS).narrow(2, 0, HEADS);
             let (qkv, mut has_run) = ([heads(0, HEADS), heads(SECOND, HEADS), v], false);
-            let output = by_items(qkv, &Mask::Lengths(vec![keys]), |item| has_run = attend(item));
+            let output =
+                by_items(qkv, &Mask::Lengths(vec![keys]), |item| has_run = cudnn.attend(item));
             let expected = |token: usize, column: usize| {
                 let head = column / HEAD_DIM * HEAD_DIM;
                 let (mut sum, mut total) = (0.0, 0.0);
@@ -184,7 +140,6 @@ impl Operands {
                 &format!("attention over {keys} keys"),
                 has_run.then(|| raw(output)),
                 [tokens, WIDTH],
-                tolerance,
                 expected,
             )
         })
@@ -227,7 +182,7 @@ impl Operands {
         };
         let what =
             format!("a convolution ({kind:?}) of {height}x{width} pixels in {c_in} channels");
-        agree(&what, output.map(raw), [size[0] * size[1], c_out], TOLERANCE, expected)
+        agree(&what, output.map(raw), [size[0] * size[1], c_out], expected)
     }
 
     fn value(&self, at: usize) -> f32 {
@@ -261,7 +216,6 @@ fn agree(
     what: &str,
     output: Option<Raw>,
     [rows, width]: [usize; 2],
-    tolerance: f32,
     expected: impl Fn(usize, usize) -> f32,
 ) -> Result<(), String> {
     let output = output.ok_or_else(|| format!("it has no kernel for {what} on this GPU"))?;
@@ -275,7 +229,7 @@ fn agree(
     client.memory_cleanup();
     let typical = pairs.iter().map(|(_, ours)| ours.abs()).sum::<f32>() / pairs.len() as f32;
     let is_near =
-        |theirs: f32, ours: f32| (theirs - ours).abs() <= tolerance * (ours.abs() + typical);
+        |theirs: f32, ours: f32| (theirs - ours).abs() <= TOLERANCE * (ours.abs() + typical);
     let mut compared = sampled([rows, width]).zip(pairs);
     match compared.find(|&(_, (theirs, ours))| !is_near(theirs, ours)) {
         Some((place, (theirs, ours))) => Err(format!(

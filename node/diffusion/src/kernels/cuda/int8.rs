@@ -8,8 +8,6 @@
 //! Sums take twice the memory of BF16 values. So tokens are multiplied in chunks whose sums fit into
 //! the buffer that other formats widen their weights in, and INT8 needs no other memory plan.
 //!
-//! On [Hopper](super::hopper) our own kernel multiplies all tokens at once, rescales, and applies SwiGLU.
-//!
 //! Values are rounded to BF16 wherever separate kernels would store them, so fusing changes no result.
 
 pub(super) mod check;
@@ -21,12 +19,9 @@ use burn_cuda::{Cuda, CudaDevice};
 use burn_tensor::{DType, Tensor, TensorData};
 
 use self::quantize::Quantized;
-use super::hopper::Hopper;
 use super::matrix::{Matrix, Operand, buffer, some_rows};
 use super::rows::{self, Input};
-use super::{
-    Pairs, Raw, Rope, empty, empty_beside, libraries, raw, sent, tensor, upload_bytes, view,
-};
+use super::{Pairs, Raw, Rope, empty, libraries, raw, sent, tensor, upload_bytes, view};
 use crate::kernels::fused::{Fused, RowNorm};
 use crate::plan::WIDENING_BYTES_STEP;
 use crate::weights::PackedMatrix;
@@ -67,29 +62,10 @@ impl Weight {
 
     /// As [`super::Kernels::project`].
     pub(super) fn project(&self, x: Tensor<Cuda, 2>) -> Tensor<Cuda, 2> {
-        let dtype = x.dtype();
+        let (dtype, output) = (x.dtype(), empty(&x, [x.dims()[0], self.d_out()], DType::BF16));
         let x = Quantized::of(x.cast(DType::BF16).unsqueeze(), None, self.group);
-        if let Some(hopper) = libraries::hopper() {
-            return self.multiply_on(hopper, &x, false).cast(dtype);
-        }
-        let output = empty_beside(&x.values, [x.tokens, self.d_out()], DType::BF16);
         self.multiply(&x, |sums| rows::rescale_into(&sums, &output, self.d_out()));
         tensor(output).cast(dtype)
-    }
-
-    fn multiply_on(&self, hopper: Hopper, x: &Quantized, is_gated: bool) -> Tensor<Cuda, 2> {
-        let scales = Some([&x.scales, &self.scales]);
-        tensor(hopper.multiply([&x.values, &self.values], scales, is_gated))
-    }
-
-    /// x → `swiglu(weight x)`, as the input of a product with groups of `group`
-    fn gate(&self, x: &Quantized, group: usize) -> Quantized {
-        if let Some(hopper) = libraries::hopper() {
-            return Quantized::of(self.multiply_on(hopper, x, true).unsqueeze(), None, group);
-        }
-        let gated = Quantized::empty(&self.values, [x.tokens, self.d_out() / 2]);
-        self.multiply(x, |sums| gated.fill(&sums, None, group));
-        gated
     }
 
     /// Cuts tokens into the fewest chunks, of about equal size.
@@ -121,11 +97,7 @@ impl Weight {
         residual: Tensor<Cuda, 3>,
     ) -> Tensor<Cuda, 3> {
         let output = empty(&residual, residual.dims(), DType::BF16);
-        let finish = |y| rows::rms_norm_into(&y, after, Some(residual.clone()), &output);
-        match libraries::hopper() {
-            Some(hopper) => finish(Input::of(self.multiply_on(hopper, x, false).unsqueeze())),
-            None => self.multiply(x, finish),
-        }
+        self.multiply(x, |sums| rows::rms_norm_into(&sums, after, Some(residual.clone()), &output));
         tensor(output)
     }
 }
@@ -153,21 +125,10 @@ impl Fused<Cuda> for Int8 {
         let (weight, [batch, tokens, _]) = (fetch(weight), x.dims());
         let (width, [head_dim]) = (weight.d_out() / 3, head_norms[0].weight.dims());
         let heads = width / head_dim;
-        let input = Quantized::of(x.clone(), Some(&before), weight.group);
-        if let Some(hopper) = libraries::hopper() {
-            let all = weight.multiply_on(hopper, &input, false);
-            let all = view(&raw(all), 0, [batch, tokens, 3 * heads, head_dim]);
-            let [q, k, v] = [0, 1, 2].map(|part| all.clone().narrow(2, part * heads, heads));
-            let turned = |x, norm: &RowNorm<Cuda>| {
-                rows::rms_norm_rotated(x, norm.weight.clone(), norm.eps, rope, Pairs::Adjacent)
-            };
-            return [turned(q, &head_norms[0]), turned(k, &head_norms[1]), v];
-        }
-
         // Values have the strides of a BF16 product's, so that both formats share cuDNN's plans.
         let [q, k, v] = [heads, heads, 3 * heads]
             .map(|heads| empty(&x, [batch, tokens, heads, head_dim], DType::BF16));
-        weight.multiply(&input, |sums| {
+        weight.multiply(&Quantized::of(x, Some(&before), weight.group), |sums| {
             let part = |part: usize| sums.columns(part * width..(part + 1) * width);
             for (at, (norm, output)) in head_norms.iter().zip([&q, &k]).enumerate() {
                 rows::rms_norm_rotated_into(&part(at), norm, rope, Pairs::Adjacent, output);
@@ -198,7 +159,9 @@ impl Fused<Cuda> for Int8 {
     ) -> Tensor<Cuda, 3> {
         let down_group = down.rotation().expect("only INT8 weights are fused");
         let up = fetch(up);
-        let gated = up.gate(&Quantized::of(x.clone(), Some(&before), up.group), down_group);
+        let input = Quantized::of(x.clone(), Some(&before), up.group);
+        let gated = Quantized::empty(&up.values, [input.tokens, up.d_out() / 2]);
+        up.multiply(&input, |sums| gated.fill(&sums, None, down_group));
 
         // Streamed weights take turns in one buffer.
         drop(up);

@@ -3,7 +3,7 @@
 //! CubeCL has no `wgmma`, without which a Hopper card stays far from its limit. Neither library is needed: one that is not
 //! there, is named in [`WITHOUT`], or fails its [`checks`] at startup, is left out,
 //! with a warning. cuDNN's attention and its convolutions are checked and left out separately. Which are used is a part of the
-//! determinism class. Our kernels for [Hopper](super::hopper) are treated as a third library.
+//! determinism class.
 
 use std::cell::LazyCell;
 use std::ffi::c_void;
@@ -25,11 +25,10 @@ use super::Raw;
 use super::checks::Operands;
 use super::cublas::Cublas;
 use super::cudnn::{ATTENTION_VERSION_MIN, Cudnn};
-use super::hopper::Hopper;
 
 /// The variable that names libraries to do without: some of [`NAMES`], separated by commas.
 const WITHOUT: &str = "ATELIER_CUDA_WITHOUT";
-const NAMES: [&str; 5] = ["cublas", "cudnn", "cudnn-attention", "cudnn-convolutions", "hopper"];
+const NAMES: [&str; 4] = ["cublas", "cudnn", "cudnn-attention", "cudnn-convolutions"];
 
 /// The address of CubeCL's `CUstream`.
 static STREAM: OnceLock<usize> = OnceLock::new();
@@ -37,16 +36,11 @@ static CUBLAS: OnceLock<Cublas> = OnceLock::new();
 static CUDNN: OnceLock<Cudnn> = OnceLock::new();
 static CUDNN_FOR_ATTENTION: OnceLock<&Cudnn> = OnceLock::new();
 static CUDNN_FOR_CONVOLUTIONS: OnceLock<&Cudnn> = OnceLock::new();
-static HOPPER: OnceLock<Hopper> = OnceLock::new();
 
 pub(super) fn client() -> &'static ComputeClient<CudaRuntime> {
     static CLIENT: LazyLock<ComputeClient<CudaRuntime>> =
         LazyLock::new(|| CudaRuntime::client(&CudaDevice::default()));
     &CLIENT
-}
-
-pub(super) fn hopper() -> Option<Hopper> {
-    HOPPER.get().copied()
 }
 
 pub(super) fn cublas() -> Option<&'static Cublas> {
@@ -64,15 +58,11 @@ pub(super) fn cudnn_for_convolutions() -> Option<&'static Cudnn> {
 /// Takes those into use that work, on a card that has run a kernel and whose context is this thread's.
 ///
 /// Gives their names and versions, as `-cublas-130401-cudnn-92600`. If only one part of cuDNN is
-/// used, its name follows: `-cudnn-91002-convolutions`. `-hopper` comes last.
+/// used, its name follows: `-cudnn-91002-convolutions`.
 ///
 /// # Errors
 /// [`WITHOUT`] names something else, or CubeCL's stream was not found.
-pub(crate) fn open(
-    device: &CudaDevice,
-    hopper: Option<Hopper>,
-    free_bytes: u64,
-) -> Result<String, String> {
+pub(crate) fn open(device: &CudaDevice, free_bytes: u64) -> Result<String, String> {
     let variable = std::env::var(WITHOUT).unwrap_or_default();
     let without: Vec<&str> = variable.split_terminator(',').collect();
     if !without.iter().all(|name| NAMES.contains(name)) {
@@ -90,23 +80,9 @@ pub(crate) fn open(
         operands()?.check_products(&cublas)?;
         Ok(CUBLAS.get_or_init(|| cublas).version)
     });
-    let hopper = hopper.and_then(|hopper| {
-        attempt("hopper", &without, || {
-            operands()?.check_hopper(hopper)?;
-            HOPPER.get_or_init(|| hopper);
-            Ok("-hopper")
-        })
-    });
     let cudnn = open_cudnn(operands, &without);
     Ok(cublas.map_or(String::new(), |version| format!("-cublas-{version}"))
-        + &cudnn.unwrap_or_default()
-        + hopper.unwrap_or_default())
-}
-
-/// Returns why the GPU cannot attend in FP8, if it cannot.
-pub(crate) fn check_fp8_attention(device: &CudaDevice, free_bytes: u64) -> Result<(), String> {
-    let hopper = hopper().ok_or("it needs our kernels for Hopper GPUs, which are not in use")?;
-    Operands::new(device, free_bytes)?.check_fp8_attention(hopper)
+        + &cudnn.unwrap_or_default())
 }
 
 /// Runs `open` unless `without` has the name, and logs why a library is not used.
@@ -131,15 +107,11 @@ fn open_cudnn<'a>(
 ) -> Option<String> {
     let cudnn = attempt("cudnn", without, || Cudnn::open(stream()))?;
     let cudnn = CUDNN.get_or_init(|| cudnn);
-    let check_attention = || {
+    let attention = attempt("cudnn-attention", without, || {
         check_attention_version(cudnn)?;
-        operands()?.check_cudnn_attention(cudnn)
-    };
-    let attention = hopper()
-        .is_none()
-        .then(|| attempt("cudnn-attention", without, check_attention))
-        .flatten()
-        .map(|()| CUDNN_FOR_ATTENTION.get_or_init(|| cudnn));
+        operands()?.check_attention(cudnn)
+    })
+    .map(|()| CUDNN_FOR_ATTENTION.get_or_init(|| cudnn));
     let convolutions =
         attempt("cudnn-convolutions", without, || operands()?.check_convolutions(cudnn))
             .map(|()| CUDNN_FOR_CONVOLUTIONS.get_or_init(|| cudnn));

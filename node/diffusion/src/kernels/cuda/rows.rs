@@ -416,7 +416,7 @@ pub(super) fn block_max<T: Numeric>(own: T) -> T {
     most
 }
 
-/// SiLU, by the approximate instructions that the product for Hopper uses too.
+/// SiLU, by the GPU's approximate instructions, whose error is far below a rounding to BF16.
 #[cube(fast_math = FastMath::all())]
 pub(super) fn activated<E: Float, N: Size>(x: Vector<E, N>) -> Vector<E, N> {
     let x = Vector::<f32, N>::cast_from(x);

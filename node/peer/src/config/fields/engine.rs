@@ -1,7 +1,7 @@
 //! The keys of `[engine]`.
 
 use super::{Field, path, path_text};
-use crate::config::{Backend, Devices, Precision, TextEncoder};
+use crate::config::{Backend, Config, Devices, Precision, TextEncoder};
 use atelier_state::limits;
 
 pub(super) const FIELDS: &[Field] = &[
@@ -70,15 +70,17 @@ pub(super) const FIELDS: &[Field] = &[
     Field {
         key: "engine.precision",
         kind: super::Kind::Text,
-        expected: "auto, f32, bf16, q8_0, int8 or int8-fp8",
+        expected: "auto, f32, bf16, q8_0 or int8",
         doc: "How weights are stored in memory. auto uses f32 for small models, else the files' own type\n\
               (bf16 for f32 files) if it fits, else int8 on most GPUs, else q8_0. int8 also\n\
-              multiplies in 8 bits, for speed, and int8-fp8 adds attention in 8 bits on an H100 or\n\
-              H200. Each precision gives slightly different images.",
+              multiplies in 8 bits, for speed. Each precision gives slightly different images.",
         set: |config, text| {
-            Precision::parse(text).map(|precision| config.engine.precision = precision).is_some()
+            config.is_int8 = text == INT8;
+            let parsed =
+                if config.is_int8 { Some(Precision::Auto) } else { Precision::parse(text) };
+            parsed.map(|precision| config.engine.precision = precision).is_some()
         },
-        get: |config| super::quote(config.engine.precision.as_str()),
+        get: |config| super::quote(config.precision()),
     },
     text!(
         "engine.backend",
@@ -173,10 +175,19 @@ impl Backend {
     }
 }
 
+const INT8: &str = "int8";
+
+impl Config {
+    /// Returns the value of `engine.precision`.
+    #[must_use]
+    pub fn precision(&self) -> &'static str {
+        if self.is_int8 { INT8 } else { self.engine.precision.as_str() }
+    }
+}
+
 impl Precision {
     fn parse(text: &str) -> Option<Self> {
-        let all = [Self::Auto, Self::F32, Self::Bf16, Self::Q8_0, Self::Int8, Self::Int8Fp8];
-        all.into_iter().find(|it| it.as_str() == text)
+        [Self::Auto, Self::F32, Self::Bf16, Self::Q8_0].into_iter().find(|it| it.as_str() == text)
     }
 
     /// The word that configuration and command line use.
@@ -187,8 +198,6 @@ impl Precision {
             Self::F32 => "f32",
             Self::Bf16 => "bf16",
             Self::Q8_0 => "q8_0",
-            Self::Int8 => "int8",
-            Self::Int8Fp8 => "int8-fp8",
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The check that a GPU must pass before it computes in INT8.
 //!
-//! Integer sums are exact, so the GPU must give the bits of the host: its products at the shapes of a
+//! Integer sums are exact, so the GPU must give the bits of the host: cuBLAS at the shapes of a
 //! 1024×1024 job, and the row kernels at the published model's widths.
 
 use burn_cuda::{Cuda, CudaDevice};
@@ -9,10 +9,9 @@ use half::bf16;
 
 use super::super::checks::{HEAD_DIM, PERIOD, PRODUCTS, TOKENS, repeated, sampled};
 use super::super::cublas::Cublas;
-use super::super::hopper::Hopper;
 use super::super::matrix::{Matrix, buffer, some_rows};
 use super::super::{Pairs, Raw, Rope, libraries, raw, rows, sent, view};
-use super::{Int8, Quantized, TOKENS_STEP, Weight};
+use super::{Int8, TOKENS_STEP, Weight};
 use crate::kernels::fused::{Fused, RowNorm};
 use crate::noise::{Purpose, normal};
 use crate::plan::gigabytes;
@@ -37,10 +36,7 @@ pub(crate) fn run(device: &CudaDevice, free_bytes: u64) -> Result<(), String> {
         return Err(format!("its check needs {needed} and the GPU has {free} free"));
     }
     let bytes = Bytes::new(device);
-    PRODUCTS.into_iter().try_for_each(|widths| match libraries::hopper() {
-        Some(hopper) => bytes.check_hopper(hopper, widths),
-        None => bytes.check_sums(cublas, widths),
-    })?;
+    PRODUCTS.into_iter().try_for_each(|widths| bytes.check_sums(cublas, widths))?;
     PRODUCTS.into_iter().try_for_each(|widths| bytes.check_product(widths))?;
     bytes.check_fused()
 }
@@ -99,18 +95,6 @@ impl Bytes {
         })
     }
 
-    fn check_hopper(&self, hopper: Hopper, [d_in, d_out]: [usize; 2]) -> Result<(), String> {
-        Hopper::compile_int8()?;
-        let Weight { values: bytes, scales, .. } = self.weight([d_in, TOKENS]);
-        let x = Quantized { values: bytes, scales, tokens: TOKENS };
-        let output = raw(self.weight([d_in, d_out]).multiply_on(hopper, &x, false));
-        sampled([TOKENS, d_out]).try_for_each(|[row, column]| {
-            let sum = dot(&self.row(row, d_in), &self.row(column, d_in));
-            let got = values(view(&output, row * d_out, [d_out]))[column];
-            same_bits(got, rescaled(sum, Self::scale(row), Self::scale(column)))
-        })
-    }
-
     fn check_product(&self, widths @ [d_in, d_out]: [usize; 2]) -> Result<(), String> {
         let (x, on_gpu) = self.random(1, [FEW_TOKENS, d_in]);
         let (output, mut bytes) =
@@ -118,7 +102,10 @@ impl Bytes {
         sampled([FEW_TOKENS, d_out]).try_for_each(|[row, column]| {
             let scale = quantize_row(&mut x[row * d_in..][..d_in].to_vec(), GROUP_MAX, &mut bytes);
             let exact = rescaled(dot(&bytes, &self.row(column, d_in)), scale, Self::scale(column));
-            same_bits(output[row * d_out + column], exact)
+            let (got, expected) = (output[row * d_out + column], bf16::from_f32(exact).to_f32());
+            (got == expected)
+                .then_some(())
+                .ok_or(format!("a product is {got}, expected {expected}"))
         })
     }
 
@@ -150,11 +137,6 @@ impl Bytes {
         let y = down.project(rows::silu(up.project(normal), true));
         agree(values(fused), values(apply(y.reshape(x.dims()), Some(x))))
     }
-}
-
-fn same_bits(got: f32, exact: f32) -> Result<(), String> {
-    let expected = bf16::from_f32(exact).to_f32();
-    (got == expected).then_some(()).ok_or(format!("a product is {got}, expected {expected}"))
 }
 
 /// Makes [`FEW_TOKENS`] two chunks, as a job's tokens are.
