@@ -187,6 +187,20 @@ class ReportTest(unittest.TestCase):
             self.assertEqual(status, 2, text)
             self.assertIn(cause, text)
 
+    def test_make_gpu_report_builds_the_kit_in_the_callers_environment(self):
+        root, scripts = SOURCE.parents[3], self.folder / "node/scripts"
+        scripts.mkdir(parents=True)
+        (self.folder / ".ci").symlink_to(root / ".ci")
+        shutil.copy(root / "node/scripts/card", scripts)
+        (scripts / "gpu-kit").write_text('#!/bin/sh\necho "cache=$XDG_CACHE_HOME"\nexit 3\n')
+        (scripts / "gpu-kit").chmod(0o755)
+
+        variables = {"PATH": "/usr/bin:/bin", "XDG_CACHE_HOME": "/own", "PIP_NO_INDEX": "1"}
+        command = [scripts / "card", "report"]
+        done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+
+        self.assertEqual((done.returncode, done.stdout), (3, "cache=/own\n"), done.stderr)
+
     def test_the_idle_share_counts_overlapping_kernels_once(self):
         ms = 10**6
         times = [(0, 50, "product"), (10, 20, "copy"), (60, 100, "norm")]
