@@ -232,9 +232,9 @@ impl<B: Kernels> Run<'_, B> {
             self.ahead = self.runs_ahead().then(|| self.start_euler(step + 1, next));
             // Its two latents give the prediction without a second transfer.
             let (next, sigmas) = (reading(), self.schedule.sigmas());
-            let ahead = sigmas[step + 1] / (sigmas[step] - sigmas[step + 1]);
+            let beyond = sigmas[step + 1] / (sigmas[step] - sigmas[step + 1]);
             let pairs = next.iter().zip(&self.latents);
-            let prediction = pairs.map(|(next, now)| next + ahead * (next - now)).collect();
+            let prediction = pairs.map(|(next, now)| next + beyond * (next - now)).collect();
             return [next, prediction];
         }
         let sigmas = self.schedule.sigmas();

@@ -99,8 +99,9 @@ fn total_bytes() -> usize {
     (setting("CARD_GIB", 24.0) * f64::from(1 << 30)) as usize
 }
 
-/// Memory that is really had: enough for the checks at startup, which are larger on a large GPU. A model of full size fills
-/// it; from then on the card computes nothing, and reads are NaN.
+/// Returns the memory that the emulator really allocates: enough for the startup checks, which are larger on a large GPU.
+///
+/// A full-size model exceeds it. From then on the emulator computes nothing, and reads return NaN.
 fn held_bytes_max() -> usize {
     (total_bytes() / 56).max(512 << 20)
 }

@@ -165,7 +165,7 @@ pub(super) fn start_copy_to_gpu(bytes: Bytes, target: &Raw) {
     let (server, memory) = (server(&target.device), target.handle.clone().binding());
     server.submit(move |server| {
         let found = server.get_resource(memory, StreamId::current());
-        copy(&bytes, found.expect("the card has what the plan has room for").resource().ptr);
+        copy(&bytes, found.expect("the GPU has the memory that was planned").resource().ptr);
     });
     server.flush_queue();
 }
